@@ -85,9 +85,7 @@ class SwitchBoard:
         granted = [
             wait.wait_id
             for wait in report.waits
-            if self._waits[wait.wait_id][0] <= seen_by_all
-            and wait.wait_id not in undrained
-            and wait.client not in self._cuts
+            if self._waits[wait.wait_id][0] <= seen_by_all and wait.wait_id not in undrained
         ]
         seen = self._seen(report)
         return SwitchNotice(

@@ -12,7 +12,8 @@ The assumptions are the limits in docs/concepts/differences-from-kafka.md#order-
 - Both gateways have reported before, are never dropped as silent, and find a new controller within ``START_S``.
 - The producer returns to a broker only once that gateway has noticed its absence (``_may_switch``), and never goes back
   to an older routing table.
-- If a partition moves more than once, two gateways never both hold it for a producer that cannot be cut.
+- If a partition moves more than once, a gateway can date the batches of a producer that cannot be cut (``can_date``).
+  It has also read the connection's first batch before the second move.
 
 ``Gateway`` stands in for ``OrderedConnection``, ``ProducerTracker`` and the sender. One cut can cause another for as
 long as the schedule is unfair, so a run is not followed beyond ``cuts``. The model therefore finds no livelock.
@@ -22,10 +23,13 @@ import pickle
 from dataclasses import dataclass, field, replace
 from functools import cache
 from math import inf
+from types import SimpleNamespace
 from typing import NamedTuple
 
 from raylog.controller.broker_switches import SwitchBoard
+from raylog.gateway.redirects.broker_history import Change
 from raylog.gateway.redirects.order import DRAIN_S_MAX, EMPTY_SAMPLES, GatewayOrder, Hold, Sample, SwitchOrder
+from raylog.gateway.redirects.placement import Placement
 
 CLIENT = ("host", "app")
 _TIMEOUT_S = 20.0
@@ -42,6 +46,8 @@ class Batch(NamedTuple):
 class Connection:
     order: SwitchOrder
     unread: list = field(default_factory=list)
+    outdated: list = field(default_factory=list)
+    """For each unread batch that precedes a move, how many moves the gateway knew of when it arrived."""
     unwritten: dict = field(default_factory=dict)
     """Batches by request number."""
     rejected: list = field(default_factory=list)
@@ -72,10 +78,24 @@ class Gateway:
     def has_left(self, partition):
         return self.moves > 0 and self.is_stray(partition)
 
+    def advertised(self, partition, moves):
+        """Routing versions start at 1, and each move adds one."""
+        if self.is_stray(partition) and not self.has_left(partition):
+            return inf
+        changes = [Change(0, (partition + move) % 2, move + 1) for move in range(self.moves)]
+        placement = SimpleNamespace(_own=SimpleNamespace(broker_id=self.index))
+        return Placement.last_advertised(placement, changes, moves + 1, is_stray=self.is_stray(partition))
+
+    def can_date(self, moves):
+        """It knows the producer's routing table, and has not regained the partition since."""
+        return moves <= self.moves <= moves + 1
+
     def learn(self):
         self.moves += 1
         if own := self.connection:
             own.flowing, own.drained = set(filter(self.is_stray, own.flowing)), set()
+            if own.requests and not self.may_cut:
+                own.outdated += [self.moves - 1] * (len(own.unread) - len(own.outdated))
 
     def accept(self, batch):
         self.connection = self.connection or Connection(self.order.open(CLIENT, 0))
@@ -88,6 +108,7 @@ class Gateway:
             own.rejected.append(batch)
             return
         own.requests += 1
+        moves = own.outdated.pop(0) if own.outdated else self.moves
         own.unwritten[own.requests] = batch
         if batch.partition not in own.flowing and (self.moves or self.is_stray(batch.partition)):
             hold = Hold(
@@ -97,9 +118,11 @@ class Gateway:
                 ends_s=_TIMEOUT_S,
                 is_stray=self.has_left(batch.partition),
                 has_moved_once=self.moves == 1,
+                advertised=self.advertised(batch.partition, moves),
             )
             self.order.hold(own.order, hold)
-        own.flowing.add(batch.partition)
+        if moves == self.moves:
+            own.flowing.add(batch.partition)
 
     def write(self, request):
         return self.connection.unwritten.pop(request)
@@ -144,6 +167,13 @@ class Gateway:
         held = list(filter(self.connection.is_held, self.connection.unwritten))
         self.order.cut(self.connection.order)
         return self._give_back(held)
+
+    def pass_rejection_on(self, partition):
+        """A leader has rejected the partition's oldest batch, and therefore the later ones."""
+        own = self.connection
+        failed = [one for one, batch in own.unwritten.items() if batch.partition == partition or own.is_held(one)]
+        self.order.cut(own.order)
+        return self._give_back(failed)
 
     def _give_back(self, held):
         own = self.connection
@@ -239,7 +269,7 @@ def _with(pair, index, value):
 class SwitchOrderModel:
     def __init__(self, batches, *, moves=1, may_cut=True, faults=(), faults_max=1, cuts=1, known=0):
         """``batches`` has a count for each of one or two partitions. ``faults`` may include "backlog",
-        "timeout", "overload", "delay" (or loss of a call) and "restart". Both gateways know of the first
+        "timeout", "overload", "rejection", "delay" (or loss of a call) and "restart". Both gateways know of the first
         ``known`` moves from the start."""
         self._batches, self._moves, self._may_cut, self._faults, self._cuts = batches, moves, may_cut, faults, cuts
         self._parts, self._numbers, self._call = [], {}, cache(self._call_copy)
@@ -288,7 +318,8 @@ class SwitchOrderModel:
     def _ordinary_steps(self, state):
         for index in (0, 1):
             gateway = self._parts[state.gateways[index]]
-            if gateway.moves < self._moves:
+            is_undated = gateway.moves and not self._may_cut and gateway.connection and not gateway.connection.requests
+            if gateway.moves < self._moves and not is_undated:
                 yield f"{index} learns of a move", self._at(state, index, "learn")[0]
             if gateway.connection:
                 yield from self._connection_steps(state, index, gateway.connection)
@@ -304,6 +335,9 @@ class SwitchOrderModel:
     def _sends(self, state):
         for partition, batch in {batch.partition: batch for batch in reversed(state.queue)}.items():
             index, visits = (partition + state.known_moves) % 2, state.visits[partition]
+            gateway = self._parts[state.gateways[index]]
+            if self._moves > 1 and not (self._may_cut or gateway.can_date(state.known_moves)):
+                continue
             if visits[-1:] != (index,):
                 if visits and self._moves > 1 and not self._may_switch(state, index, partition):
                     continue
@@ -313,14 +347,9 @@ class SwitchOrderModel:
             yield f"the producer sends {batch} to {index}", self._at(after, index, "accept", batch)[0]
 
     def _may_switch(self, state, index, partition):
-        """Apply the last two assumptions to a partition that moves more than once."""
         gateway = self._parts[state.gateways[index]]
         is_unaware = not gateway.moves or (gateway.connection and partition in gateway.connection.flowing)
-        if state.known_moves > 1 and is_unaware:
-            return False
-        connections = [self._parts[number].connection for number in state.gateways]
-        waiting = [one for own in connections if own for one in (*own.unread, *own.order.holds)]
-        return self._may_cut or all(one.partition != partition for one in waiting)
+        return not (state.known_moves > 1 and is_unaware)
 
     def _connection_steps(self, state, index, own):
         if own.unread:
@@ -379,5 +408,7 @@ class SwitchOrderModel:
                 yield f"{index} stays behind", self._counting_cuts(state, index, "sample", DRAIN_S_MAX)
             if "timeout" in self._faults and own.order.holds:
                 yield f"a hold of {index} times out", self._counting_cuts(state, index, "sample", _TIMEOUT_S)
+            if "rejection" in self._faults and own.oldest_request(0) < inf:
+                yield f"a leader rejects a batch of {index}", self._counting_cuts(state, index, "pass_rejection_on", 0)
             if "overload" in self._faults and own.unread and self._may_cut:
                 yield f"{index} is overloaded", self._counting_cuts(state, index, "overload")

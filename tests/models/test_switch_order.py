@@ -17,8 +17,10 @@ MOVE = {"batches": (2,), "known": 1}
 JAVA = {"batches": (0, 2), "may_cut": False}
 BACKLOG = {**MOVE, "faults": ["backlog"]}
 OVERLOAD = {**MOVE, "faults": ["overload"]}
+REJECTION = {**MOVE, "faults": ["rejection"]}
 RESTART = {**MOVE, "faults": ["restart"]}
 RETURN = {**MOVE, "moves": 2, "cuts": 0}
+JAVA_RETURN = {**RETURN, "may_cut": False}
 
 RULES = {
     "empty socket": (SwitchOrder, "advance", "sample.is_empty or", "True or", MOVE),
@@ -27,11 +29,13 @@ RULES = {
     "later hold": (SwitchOrder, "_is_drained", "< rank", "!= rank", MOVE),
     "stray first": (Gateway, "has_left", "self.moves > 0", "False", JAVA),
     "client ahead": (Gateway, "has_left", "self.moves > 0", "True", JAVA),
+    "advertised first": (Gateway, "read", "self.advertised(batch.partition, moves)", "0", JAVA_RETURN),
     "unknown order": (order, "_is_order_known", "return ", "return True or ", RETURN),
     "moved again": (order, "_is_order_known", "sample.has_moved_once(hold.partition)", "True", RETURN),
     "hold during a cut": (SwitchOrder, "_is_unsure", "if self.holds and", "if False and", BACKLOG),
     "unread during a cut": (SwitchOrder, "advance", "is not None and is_empty", "is not None", OVERLOAD),
     "opened during a cut": (GatewayOrder, "open", "client in self._cutting", "False", OVERLOAD),
+    "cut after a rejection": (Gateway, "pass_rejection_on", "self.order.cut(own.order)", "pass", REJECTION),
     "announced cut": (SwitchBoard, "_notice", "self._cuts[client] <= seen_by_all", "True", BACKLOG),
     "seen by all": (SwitchBoard, "_notice", "[0] <= seen_by_all", "", MOVE),
     "drained by all": (SwitchBoard, "_notice", "wait.wait_id not in undrained", "True", MOVE),
@@ -53,8 +57,10 @@ RULES = {
         JAVA,
         BACKLOG,
         OVERLOAD,
+        REJECTION,
         RESTART,
         RETURN,
+        JAVA_RETURN,
         {**MOVE, "faults": ["delay"]},
         {**MOVE, "batches": (1, 1)},
         {**MOVE, "known": 0},
