@@ -4,7 +4,7 @@
 - If a leader returns NOT_LEADER_OR_FOLLOWER for a partition that is moving or has moved, the batch goes to the new
   leader, once. A move is shorter than a client's retry backoff, and the new leader holds the batch until it is ready.
 - If the new leader is not ready in time, a batch without idempotence waits here for the end of the move. Its producer's
-  backlog would overtake a retry.
+  backlog would overtake a retry. With ``give_back``, it also waits for a move that the routing table does not show yet.
 - If the connection to a leader is lost, a batch is sent again if it is idempotent or cannot have been received.
 - A failed batch gets REQUEST_TIMED_OUT if a leader may have written it. The distinction matters because librdkafka
   treats NOT_LEADER_OR_FOLLOWER as "not written", and resends regardless of ``retries``.
@@ -18,10 +18,10 @@
 
 import asyncio
 import math
-from collections.abc import Hashable
+from collections.abc import Callable, Hashable
 from functools import partial
 from heapq import heappop, heappush
-from typing import Final
+from typing import Final, NamedTuple
 
 from kio.schema.errors import ErrorCode
 
@@ -51,6 +51,8 @@ _RESPONSE_S_MIN: Final = 1.0
 """The least time that a leader gets for a batch that has spent most of its timeout in the gateway."""
 _MOVE_S_MAX: Final = 10.0
 _MOVE_POLL_S: Final = 0.1
+_UNKNOWN_MOVE_BACKOFF: Final = 5
+"""The factor by which the wait grows after each rejection that the routing table does not explain."""
 _ERROR_FLAG: Final = ERROR_BIT >> 24
 """``ERROR_BIT`` in the first byte of a response."""
 
@@ -67,6 +69,15 @@ class _LeaderRequest:
         self.chain = chain
         self.batches: list[Batch] = []
         self.sent_s = 0.0
+
+
+class _Move(NamedTuple):
+    partition: Hashable
+    topic: TopicRoute
+    number: int
+    retry_s: float
+    """Until then, the batches also wait for a change of ``topic``."""
+    until_s: float
 
 
 class ProduceSender:
@@ -88,6 +99,8 @@ class ProduceSender:
         self._uploader = uploader
         self._recompressor = recompressor
         self.sample = recompressor.new_sample()
+        self.give_back: Callable[[], None] | None = None
+        """Set if the gateways keep the producer's order. Called when a leader's rejection must be passed on to it."""
         self._recompressions: RecompressionQueue | None = None
         self._backlog = backlog
         self._metrics = metrics
@@ -472,7 +485,10 @@ class ProduceSender:
         if result.error_code is ErrorCode.not_leader_or_follower and self._resend_after_move(batch, leader_id):
             return
         if is_retried(result.error_code):
+            is_first = batch.turn is not None and not batch.turn.follows_failure
             self._fail(batch, result)
+            if is_first and result.error_code is ErrorCode.not_leader_or_follower and self.give_back is not None:
+                self.give_back()
         else:
             self._complete(batch)
             _set_result(batch, result)
@@ -483,7 +499,8 @@ class ProduceSender:
         assert turn is not None and topic is not None
         first = self._order.next(turn.partition)
         is_affected = (
-            leader_id != batch.leader_id
+            self.give_back is not None
+            or leader_id != batch.leader_id
             or (first is not None and first.number < turn.number)
             or _is_moving(topic, batch.index)
             or _is_moving(self._topic(batch), batch.index)
@@ -495,18 +512,22 @@ class ProduceSender:
             self._moving.add(turn.partition)
             now_s = self._clock.monotonic()
             until_s = now_s + min(_MOVE_S_MAX, (batch.delivery.deadline_s - now_s) / 2)
-            self._await_move(turn.partition, topic, batch.index, until_s)
+            current = self._topic(batch)
+            is_unexplained = self.give_back is not None and self._router.leader_of(current, batch.index)[1] == leader_id
+            backoff_s = _MOVE_POLL_S * _UNKNOWN_MOVE_BACKOFF ** (batch.sends - 1) if is_unexplained else 0.0
+            self._await_move(_Move(turn.partition, current or topic, batch.index, now_s + backoff_s, until_s))
         return True
 
-    def _await_move(self, partition: Hashable, topic: TopicRoute, index: int, until_s: float) -> None:
-        asyncio.get_running_loop().call_later(_MOVE_POLL_S, self._check_move, partition, topic, index, until_s)
+    def _await_move(self, move: _Move) -> None:
+        asyncio.get_running_loop().call_later(_MOVE_POLL_S, self._check_move, move)
 
-    def _check_move(self, partition: Hashable, topic: TopicRoute, index: int, until_s: float) -> None:
-        if self._clock.monotonic() < until_s and _is_moving(self._router.topic_by_id(topic.topic_id), index):
-            self._await_move(partition, topic, index, until_s)
+    def _check_move(self, move: _Move) -> None:
+        now_s, topic = self._clock.monotonic(), self._router.topic_by_id(move.topic.topic_id)
+        if now_s < move.until_s and (_is_moving(topic, move.number) or (topic is move.topic and now_s < move.retry_s)):
+            self._await_move(move)
             return
-        self._moving.remove(partition)
-        if (turn := self._order.next(partition)) is not None:
+        self._moving.remove(move.partition)
+        if (turn := self._order.next(move.partition)) is not None:
             self._mark_ready(turn.batch.delivery)
             self._send_ready()
 

@@ -93,6 +93,11 @@ class OrderedConnection:
         if self.overload.is_lagging and self._switches.check_contact(now_s) and is_due:
             self._switches.cut(self._order)
 
+    def give_back(self) -> None:
+        """Keep the producer's backlog from overtaking a batch that has just been rejected."""
+        if self._may_cut() and not (self._order.is_cut or self._order.is_closed):
+            self._switches.cut(self._order)
+
     def close(self) -> None:
         self._switches.close(self._order)
 

@@ -280,6 +280,7 @@ class Redirector:
         if (ordered := self._ordered) is not None:
             ordered.start_producing(sender, self._producer)
             ordered.is_strict = not is_idempotent
+            sender.give_back = None if is_idempotent else ordered.give_back
             ordered.may_cut, ordered.obeys_throttle = library.may_be_cut and self._may_close, library.obeys_throttle
 
     def _zone(self) -> str | None:

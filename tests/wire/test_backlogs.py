@@ -5,20 +5,31 @@ A byte quota stands for the gateways' capacity, so the backlog does not depend o
 
 import asyncio
 from collections import defaultdict
+from contextlib import ExitStack, contextmanager
+from unittest.mock import patch
 
 import pytest
 from confluent_kafka import Producer
 
+from raylog.gateway.producers.sender import ProduceSender
 from raylog.model.client_quotas import QuotaAlteration
 from tests.harness.cluster import PATIENCE_S
 from tests.harness.load import until
 from tests.harness.log_reader import whole_log
-from tests.harness.redirects import PARTITIONS, three_nodes
+from tests.harness.redirects import NODES, PARTITIONS, three_nodes
 
 pytestmark = pytest.mark.long
 
 _RECORD_BYTES, _RECORDS = 16 << 10, 1500
 _REFRESHES = {"topic.metadata.refresh.interval.ms": 1000}
+
+
+@contextmanager
+def stale_gateways(cluster):
+    with ExitStack() as stack:
+        for node in range(NODES):
+            stack.enter_context(patch.object(cluster.gateway(node)._leaders.routes, "offer", lambda _: None))
+        yield
 
 
 def set_quota(cluster, bytes_per_s):
@@ -69,3 +80,30 @@ def test_overloaded_producers_of_one_client_id_move_and_return(tmp_path, monkeyp
         for message in whole_log(cluster.bootstrap, "events", range(PARTITIONS), fetch_queue_backoff_ms=10):
             log[int(message.key()), message.partition()].append(int(message.value()))
         assert log == {(name, n): list(range(n, _RECORDS, PARTITIONS)) for name in (0, 1) for n in range(PARTITIONS)}
+
+
+@pytest.mark.parametrize("is_given_back", [False, True])
+def test_a_backlog_keeps_its_order_in_a_move_of_which_no_gateway_has_learnt(tmp_path, monkeypatch, is_given_back):
+    with three_nodes(tmp_path, "file") as site:
+        cluster, errors, rejected = site.cluster, [], []
+        site.create("events")
+        site.place((0, 0, 0))
+        set_quota(cluster, float(256 << 10))
+        settings = {"bootstrap.servers": cluster.bootstrap, "batch.size": _RECORD_BYTES, "log_level": 0, "retries": 0}
+        producer, resend = Producer(settings), ProduceSender._resend_after_move
+        for number in range(_RECORDS):
+            value = (b"%d" % number).ljust(_RECORD_BYTES)
+            producer.produce("events", value, partition=0, on_delivery=lambda error, _: errors.append(error))
+        until(lambda: producer.poll(0), "the producer writes")
+        monkeypatch.setattr(ProduceSender, "_resend_after_move", lambda *args: rejected.append(1) or resend(*args))
+        if is_given_back:
+            monkeypatch.setattr("raylog.gateway.producers.sender._MOVE_S_MAX", 0)
+        with stale_gateways(cluster):
+            cluster.order_move({("events", 0): next(one for one in cluster.leader_ids if one % NODES == 1)})
+            until(site.cuts if is_given_back else lambda: rejected, "the previous leader rejects batches")
+            cluster.stop_controller()
+        cluster.start_controller()
+        set_quota(cluster, None)
+        assert producer.flush(PATIENCE_S) == 0 and errors == [None] * _RECORDS
+        log = whole_log(cluster.bootstrap, "events", [0], fetch_queue_backoff_ms=10)
+        assert [int(message.value()) for message in log] == list(range(_RECORDS))

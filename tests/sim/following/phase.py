@@ -211,16 +211,9 @@ class _Phase:
             self._cluster.faults.arm(Trap(prefix="controller sync_", process="gateway", fault=fault))
 
     def _restart_controller(self) -> None:
-        """A gateway keeps the order only in a move of which it has learnt (docs/design/produce-order.md#limits)."""
-        cluster, process = self._cluster, self._cluster.controller
-        if process is None or process.is_dead or process.role is None:
-            return
-        if all(
-            each.role._leaders.routes.table.version >= process.role._parts.routes.version for each in cluster.gateways
-        ):
-            cluster.kill(process, restart_s=self._rng.choice((0.3, 3.0)))
-        else:
-            cluster.loop.later(0.01, self._restart_controller)
+        process = self._cluster.controller
+        if process is not None and not process.is_dead and process.role is not None:
+            self._cluster.kill(process, restart_s=self._rng.choice((0.3, 3.0)))
 
     def _slow_leader(self) -> None:
         gateway = self._rng.choice(self._cluster.gateways).name
