@@ -11,7 +11,7 @@ from raylog.model.admin import ControllerClient
 from raylog.model.broker_switches import (
     NO_TICKET,
     ClientKey,
-    PartitionName,
+    NamedPartition,
     SwitchNotice,
     SwitchReport,
     Ticket,
@@ -32,7 +32,7 @@ class LegacyExchange:
         self._draining: dict[ClientKey, tuple[WaitId, Ticket]] = {}
         self._drains = 0
 
-    async def sync(self, report: SwitchReport, strays: Mapping[ClientKey, Sequence[PartitionName]]) -> SwitchNotice:
+    async def sync(self, report: SwitchReport, strays: Mapping[ClientKey, Sequence[NamedPartition]]) -> SwitchNotice:
         for client, (wait_id, ticket) in list(self._draining.items()):
             if wait_id not in report.undrained:
                 self._drained[client] = ticket
