@@ -21,8 +21,12 @@ from typing import Final
 from raylog.gateway.authentication.logins import SaslMechanisms
 from raylog.gateway.authentication.mechanisms import SASL_AUTHENTICATE, SaslAuthenticator, Session
 from raylog.gateway.clients.response_queue import ResponseQueue
-from raylog.model.limits import GatewayLimits
+from raylog.model.limits import MIB, GatewayLimits
 from raylog.protocol.turns import Turns
+
+_DRAIN_BYTES: Final = 64 * MIB
+_DRAIN_REQUESTS: Final = 100_000
+"""By how much a connection may exceed its limits during a drain."""
 
 
 class ReadingRule:
@@ -38,7 +42,7 @@ class ReadingRule:
         self.is_rejecting = False
         """Whether the client's backlog is being given back, which needs neither memory nor its quota."""
         self.is_slowed = False
-        """Whether a drain waits for a throttled client's last few requests, which may be behind held ones."""
+        """Whether a drain waits for the client's unread requests, which may be behind held ones."""
         self.is_finishing = False
         """Whether the connection has stopped reading requests, and will close once its queue is empty."""
 
@@ -57,7 +61,11 @@ class ReadingRule:
     def allows(self, queue: ResponseQueue, *, is_writable: bool, is_authenticating: bool) -> bool:
         if (self._holds and not self.is_rejecting) or self.is_finishing or not is_writable:
             return False
-        return (self.is_slowed or not self.is_full(queue)) and not (is_authenticating and len(queue))
+        has_room = not self.is_full(queue) or (self.is_slowed and self._may_read_ahead(queue))
+        return has_room and not (is_authenticating and len(queue))
+
+    def _may_read_ahead(self, queue: ResponseQueue) -> bool:
+        return queue.size_bytes <= self._bytes_max + _DRAIN_BYTES and len(queue) < self._requests_max + _DRAIN_REQUESTS
 
 
 HANDLERS_MAX: Final = 16

@@ -99,6 +99,8 @@ class ProduceSender:
         self._uploader = uploader
         self._recompressor = recompressor
         self.sample = recompressor.new_sample()
+        self.timeout_s_min = 0.0
+        """The least timeout of the requests that arrive from now on."""
         self.give_back: Callable[[], None] | None = None
         """Set if the gateways keep the producer's order. Called when a leader's rejection must be passed on to it."""
         self._recompressions: RecompressionQueue | None = None
@@ -176,7 +178,7 @@ class ProduceSender:
             delivery.respond()
             return
         delivery.number, delivery.admitted_s = self._request, self._now_s
-        delivery.deadline_s = self._now_s + delivery.timeout_ms / 1000
+        delivery.deadline_s = self._now_s + max(delivery.timeout_ms / 1000, self.timeout_s_min)
         self._upload(delivery, delivery.batches)
         if self._is_sending:
             self._mark_ready(delivery)

@@ -6,7 +6,7 @@ cannot be sure of the order, it *cuts* the connection, which gives all unwritten
 does if a socket is not empty within a second, if a hold is about to time out, or if it cannot tell which of two holds
 came first. A batch that was sent during a cut may be ahead of those given back, so its hold ends in a cut too.
 
-A library for which a cut would cost a retry has few requests in flight. It is throttled instead, until it is drained.
+A client for which a cut would cost a retry is throttled instead, and read beyond its usual limits until it is drained.
 
 ``tests/models/switch_order.py`` runs these classes and the controller's in every interleaving.
 """

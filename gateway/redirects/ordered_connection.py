@@ -20,6 +20,8 @@ from raylog.model.broker_switches import ClientKey, NamedPartition, Wait
 _TIMEOUT_S_MAX: Final = 30.0
 """A longer request timeout counts as this, because a client also has timeouts that it does not send."""
 _HELD_SHARE_MAX: Final = 2 / 3
+_BACKLOG_TIMEOUT_S: Final = 65.0
+"""Above librdkafka's ``socket.timeout.ms``, after which it disconnects and takes all its batches back in order."""
 _STALLED_S_MAX: Final = 60.0
 """A connection that has been inactive for this long counts as read. Its client has given it up."""
 _BACKLOGS_MAX: Final = 100
@@ -124,6 +126,7 @@ class OrderedConnection:
             self._held[hold] = batch.partition_key()
             self.sender.hold(self._held[hold], hold.request)
             self._switches.hold(self._order, hold)
+            self._adjust_timeout(self.sender)
 
     def note_routing_change(self, previous_version: int) -> None:
         """Remember which requests precede the change, unless a cut can settle their order."""
@@ -188,7 +191,7 @@ class OrderedConnection:
         if effects.cuts:
             self._metrics.redirects.labels("cut").inc()
             self._closing.cut(lambda: self._order.is_announced)
-        was_slowed, self._closing.is_slowed = self._closing.is_slowed, effects.throttles and self.obeys_throttle
+        was_slowed, self._closing.is_slowed = self._closing.is_slowed, effects.throttles and not self._may_cut()
         if self.tracker is not None:
             for partition in effects.drained:
                 self.tracker.note_drained(*partition)
@@ -199,8 +202,14 @@ class OrderedConnection:
             self._metrics.unordered_switches.inc()
         if ended := [*effects.released, *effects.expired, *effects.rejected]:
             self.sender.release([(self._held.pop(hold), hold.request) for hold in ended])
+        self._adjust_timeout(self.sender)
         if effects.cuts or self._closing.is_slowed != was_slowed:
             self._connection.read_backlog()
+
+    def _adjust_timeout(self, sender: ProduceSender) -> None:
+        """A backlog that can be neither cut nor throttled may wait here for as long as it could in the socket."""
+        has_backlog = (self._held or self._closing.is_slowed) and not (self.obeys_throttle or self._may_cut())
+        sender.timeout_s_min = _BACKLOG_TIMEOUT_S if has_backlog else 0.0
 
     def _may_cut(self) -> bool:
         return self.may_cut and self._switches.has_cuts

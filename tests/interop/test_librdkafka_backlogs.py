@@ -2,6 +2,7 @@
 
 import pytest
 
+from raylog.gateway.redirects.switches import Switches
 from tests.harness.redirects import Program, python_command, three_nodes
 from tests.interop.librdkafka_releases import python_with
 from tests.wire.test_redirects import TWO_REQUESTS
@@ -19,3 +20,27 @@ def test_a_refresh_during_a_backlog_keeps_the_order(tmp_path, release, is_cut):
         site.await_nodes(["orders"], (1, 1, 1))
         site.audit()
         assert bool(site.cuts()) == is_cut
+
+
+@pytest.mark.parametrize(
+    ("release", "is_upgraded", "settings"),
+    [
+        ("2.4.0", True, {"retries": 0}),
+        ("2.6.1", True, {"retries": 0}),
+        ("2.8.0", False, {"retries": 0}),
+        ("2.6.1", True, {"socket.timeout.ms": 5000}),
+    ],
+)
+def test_a_backlog_that_cannot_be_cut_outlasts_a_swap(tmp_path, monkeypatch, release, is_upgraded, settings):
+    """Held batches fill both connections, and the drains take longer than the timeouts that the producer sets."""
+    monkeypatch.setattr("raylog.gateway.redirects.order.DRAIN_S_MAX", 7.0)
+    monkeypatch.setattr(Switches, "has_cuts", is_upgraded)
+    command = *python_with(release), *python_command("librdkafka")[-2:]
+    program = Program(command, {"request.timeout.ms": 4000, "topic.metadata.refresh.interval.ms": 3000} | settings)
+    with three_nodes(tmp_path, "file", limits=TWO_REQUESTS) as site:
+        site.start({"orders": program}, site.cluster.bootstrap, (0, 1, 2), pause_ms=50)
+        site.stray_delay_s = 0.15
+        site.place((1, 0, 2))
+        site.await_nodes(["orders"], (1, 0, 2))
+        site.audit()
+        assert not site.cuts()

@@ -51,3 +51,9 @@ def test_nothing_more_is_read_of_a_connection_that_is_about_to_close():
     rule = ReadingRule(LIMITS)
     rule.is_finishing = True
     assert not allows(rule)
+
+
+def test_a_drain_reads_a_bounded_amount_beyond_the_limits():
+    rule = ReadingRule(LIMITS)
+    rule.is_slowed = True
+    assert allows(rule, 64 << 20) and not allows(rule, 65 << 20)
