@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from raylog.gateway.broker.cluster_view import broker_of
 from raylog.gateway.leaders.routing import RouteIndex
-from raylog.model.broker_switches import NamedPartition
+from raylog.model.broker_switches import TopicAndIndex
 from raylog.model.ids import BrokerId
 from raylog.model.routing import TopicRoute
 
@@ -39,7 +39,7 @@ class BrokerHistory:
         """Until this time, the partitions of these topics may have had any broker."""
         self._layouts: deque[tuple[float, RouteIndex, RouteIndex]] = deque()
         """The tables before and after each change that may affect any partition."""
-        self._moves: OrderedDict[NamedPartition, list[_Move]] = OrderedDict()
+        self._moves: OrderedDict[TopicAndIndex, list[_Move]] = OrderedDict()
 
     def add(
         self, old: RouteIndex, new: RouteIndex, changed: Mapping[str, Collection[int]] | None, now_s: float
@@ -65,7 +65,7 @@ class BrokerHistory:
         while self._moves and next(iter(self._moves.values()))[-1][0] < since_s:
             self._moves.popitem(last=False)
 
-    def changes(self, partition: NamedPartition, audience: Audience, since_s: float) -> list[Change]:
+    def changes(self, partition: TopicAndIndex, audience: Audience, since_s: float) -> list[Change]:
         moves = self._moves.get(partition, ())
         found = [Change(at_s, own[audience], version) for at_s, own, version in moves if audience in own]
         for at_s, old, new in self._layouts:
@@ -75,7 +75,7 @@ class BrokerHistory:
             found.append(Change(self._unknown[0], None))
         return [change for change in found if change.at_s >= since_s]
 
-    def _add_move(self, old: RouteIndex, new: RouteIndex, partition: NamedPartition, now_s: float) -> None:
+    def _add_move(self, old: RouteIndex, new: RouteIndex, partition: TopicAndIndex, now_s: float) -> None:
         brokers = {audience: _replaced_broker(old, new, partition, audience) for audience in self._audiences}
         if replaced := {audience: broker for audience, broker in brokers.items() if broker is not None}:
             moves = self._moves[partition] = [
@@ -86,14 +86,12 @@ class BrokerHistory:
                 moves[:2] = [moves[1]._replace(previous=dict.fromkeys(self._audiences))]
 
 
-def _replaced_broker(
-    old: RouteIndex, new: RouteIndex, partition: NamedPartition, audience: Audience
-) -> BrokerId | None:
+def _replaced_broker(old: RouteIndex, new: RouteIndex, partition: TopicAndIndex, audience: Audience) -> BrokerId | None:
     before = _advertised(old, partition, audience)
     return None if before is None or before == _advertised(new, partition, audience) else before
 
 
-def _advertised(index: RouteIndex, partition: NamedPartition, audience: Audience) -> BrokerId | None:
+def _advertised(index: RouteIndex, partition: TopicAndIndex, audience: Audience) -> BrokerId | None:
     topic = topic_with_leader(index, *partition)
     return None if topic is None else broker_of(index, topic, partition[1], audience[0], is_pinned=audience[1])
 

@@ -11,10 +11,10 @@ from raylog.model.admin import ControllerClient
 from raylog.model.broker_switches import (
     NO_TICKET,
     ClientKey,
-    NamedPartition,
     SwitchNotice,
     SwitchReport,
     Ticket,
+    TopicAndIndex,
     Wait,
     WaitId,
 )
@@ -32,7 +32,7 @@ class LegacyExchange:
         self._draining: dict[ClientKey, tuple[WaitId, Ticket]] = {}
         self._drains = 0
 
-    async def sync(self, report: SwitchReport, strays: Mapping[ClientKey, Sequence[NamedPartition]]) -> SwitchNotice:
+    async def sync(self, report: SwitchReport, strays: Mapping[ClientKey, Sequence[TopicAndIndex]]) -> SwitchNotice:
         for client, (wait_id, ticket) in list(self._draining.items()):
             if wait_id not in report.undrained:
                 self._drained[client] = ticket

@@ -15,7 +15,7 @@ from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from raylog.model.broker_switches import ClientKey, NamedPartition, SwitchNotice, SwitchReport, Wait, WaitId
+from raylog.model.broker_switches import ClientKey, SwitchNotice, SwitchReport, TopicAndIndex, Wait, WaitId
 
 DRAIN_S_MAX: Final = 1.0
 EMPTY_SAMPLES: Final = 2
@@ -26,7 +26,7 @@ _PARTING_S: Final = 1.5
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class Hold:
-    partition: NamedPartition
+    partition: TopicAndIndex
     request: int
     """The number of the first request that is held."""
     started_s: float
@@ -41,7 +41,7 @@ class Hold:
 @dataclass(slots=True, kw_only=True)
 class _Drain:
     wait: Wait
-    partitions: Collection[NamedPartition]
+    partitions: Collection[TopicAndIndex]
     started_s: float
     empty_samples: int = 0
     last_request: int | None = None
@@ -54,11 +54,11 @@ class Sample:
 
     is_empty: bool
     last_request: int
-    oldest_request: Callable[[NamedPartition], float]
+    oldest_request: Callable[[TopicAndIndex], float]
     """Returns the request of a partition's oldest batch that is not held and has no outcome, or infinity."""
-    needs_hold: Callable[[NamedPartition], bool]
+    needs_hold: Callable[[TopicAndIndex], bool]
     """Returns whether nothing but a hold keeps a partition's order. Other holds only spare their producer a retry."""
-    has_moved_once: Callable[[NamedPartition], bool]
+    has_moved_once: Callable[[TopicAndIndex], bool]
     """A partition may have moved again since its hold started."""
     may_cut: bool
     has_controller: bool
@@ -70,7 +70,7 @@ class Effects:
     expired: list[Hold] = field(default_factory=list)
     """These are released without a drain."""
     rejected: list[Hold] = field(default_factory=list)
-    drained: list[NamedPartition] = field(default_factory=list)
+    drained: list[TopicAndIndex] = field(default_factory=list)
     """Another broker now writes these partitions, so their next batches need a hold."""
     cuts: bool = False
     throttles: bool = False
@@ -229,7 +229,7 @@ class GatewayOrder:
         )
 
     def receive(
-        self, notice: SwitchNotice, now_s: float, may_have: Callable[[SwitchOrder, Wait], Iterable[NamedPartition]]
+        self, notice: SwitchNotice, now_s: float, may_have: Callable[[SwitchOrder, Wait], Iterable[TopicAndIndex]]
     ) -> None:
         """Take the reply to the last report. ``may_have`` returns the partitions of a wait whose batches the client may
         have sent over a connection."""

@@ -15,7 +15,7 @@ from raylog.gateway.redirects.placement import Placement
 from raylog.gateway.redirects.producers import ProducerTracker
 from raylog.gateway.redirects.quiet_close import Closable, QuietClose
 from raylog.gateway.redirects.switches import Switches
-from raylog.model.broker_switches import ClientKey, NamedPartition, Wait
+from raylog.model.broker_switches import ClientKey, TopicAndIndex, Wait
 
 _TIMEOUT_S_MAX: Final = 30.0
 """A longer request timeout counts as this, because a client also has timeouts that it does not send."""
@@ -158,14 +158,14 @@ class OrderedConnection:
     def zone(self) -> str | None:
         return self._zone()
 
-    def strays(self, now_s: float) -> list[NamedPartition]:
+    def strays(self, now_s: float) -> list[TopicAndIndex]:
         if self.tracker is None or not self.tracker.strays(-inf):
             return []
         is_behind = self._connection.has_unread
         recent = set(self.tracker.strays(now_s - _STRAY_S))
         return [one for one in self.tracker.strays(-inf) if is_behind or one in recent or self._oldest(one) < inf]
 
-    def may_have(self, wait: Wait) -> list[NamedPartition]:
+    def may_have(self, wait: Wait) -> list[TopicAndIndex]:
         if self.sender is not None and self.tracker is None:
             return []  # the client sees only a load balancer
         zone = self.zone()
@@ -214,20 +214,20 @@ class OrderedConnection:
     def _may_cut(self) -> bool:
         return self.may_cut and self._switches.has_cuts
 
-    def _key_of(self, partition: NamedPartition) -> Hashable | None:
+    def _key_of(self, partition: TopicAndIndex) -> Hashable | None:
         return None if self.tracker is None else self.tracker.key_of(*partition)
 
-    def _oldest(self, partition: NamedPartition) -> float:
+    def _oldest(self, partition: TopicAndIndex) -> float:
         return inf if self.sender is None else self.sender.oldest_request(self._key_of(partition))
 
-    def _is_stray(self, partition: NamedPartition) -> bool:
+    def _is_stray(self, partition: TopicAndIndex) -> bool:
         return self._placement.other_broker(*partition, self.zone(), is_pinned=self._is_pinned) is not None
 
-    def _has_moved_once(self, partition: NamedPartition) -> bool:
+    def _has_moved_once(self, partition: TopicAndIndex) -> bool:
         changes = self._placement.changes(partition, (self.zone(), self._is_pinned))
         return len(changes) == 1 and changes[0].previous is not None
 
-    def _was_here(self, partition: NamedPartition) -> bool:
+    def _was_here(self, partition: TopicAndIndex) -> bool:
         """Return whether the client has sent a stray partition here, or may have metadata that says so."""
         if self._key_of(partition) is not None:
             return True

@@ -8,7 +8,7 @@ from typing import Final
 from raylog.gateway.broker.cluster_view import broker_of
 from raylog.gateway.leaders.routing import OutOfReach, RouteFollower
 from raylog.gateway.redirects.broker_history import Audience, BrokerHistory, Change, topic_with_leader
-from raylog.model.broker_switches import NamedPartition
+from raylog.model.broker_switches import TopicAndIndex
 from raylog.model.ids import BROKER_ID_NONE
 from raylog.model.routing import BrokerEndpoint
 from raylog.model.runtime.clock import Clock
@@ -78,12 +78,12 @@ class Placement:
         self.observe()
         return self._replaced[0][1] if self._replaced else self._index.table.version
 
-    def changes(self, partition: NamedPartition, audience: Audience) -> list[Change]:
+    def changes(self, partition: TopicAndIndex, audience: Audience) -> list[Change]:
         """Return the changes of a partition's broker of which a client may still be unaware."""
         self.observe()
         return self._history.changes(partition, audience, self._clock.monotonic() - self._window_s)
 
-    def was_advertised(self, partition: NamedPartition, audience: Audience, since_s: float) -> bool:
+    def was_advertised(self, partition: TopicAndIndex, audience: Audience, since_s: float) -> bool:
         """Return whether Metadata may have advertised this broker for a stray partition since the given time."""
         changes = self.changes(partition, audience)
         return any(at_s >= since_s and previous in (None, self._own.broker_id) for at_s, previous, _ in changes)

@@ -7,7 +7,7 @@ from raylog.gateway.broker.redirect_backoff import RedirectBackoff
 from raylog.gateway.producers.delivery import Batch
 from raylog.gateway.redirects.libraries import Means
 from raylog.gateway.redirects.placement import SETTLE_S, Changed, Placement, affected
-from raylog.model.broker_switches import NamedPartition
+from raylog.model.broker_switches import TopicAndIndex
 
 _PARTITIONS_MAX: Final = 20_000
 """How many partitions are tracked per connection. Further ones are left to the client's periodic refresh."""
@@ -66,7 +66,7 @@ class ProducerTracker:
         self._first_version = placement.settled_version()
         self._version = placement.routes.table.version
         self._topics: dict[str, dict[int, _Partition]] = {}
-        self._strays: dict[NamedPartition, _Partition] = {}
+        self._strays: dict[TopicAndIndex, _Partition] = {}
         self._size = 0
 
     def note_batch(self, name: str, batch: Batch, now_s: float, *, is_first: bool = False) -> Means | None:
@@ -103,7 +103,7 @@ class ProducerTracker:
         partition = self._find(name, number)
         return None if partition is None else partition.key
 
-    def strays(self, since_s: float) -> list[NamedPartition]:
+    def strays(self, since_s: float) -> list[TopicAndIndex]:
         return [name for name, partition in self._strays.items() if partition.written_s >= since_s]
 
     def note_drained(self, name: str, number: int) -> None:

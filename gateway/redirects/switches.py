@@ -15,7 +15,7 @@ from raylog.gateway.redirects.legacy_switches import LegacyExchange
 from raylog.gateway.redirects.order import Effects, GatewayOrder, Hold, Sample, SwitchOrder
 from raylog.gateway.redirects.placement import Placement
 from raylog.model.admin import ControllerClient
-from raylog.model.broker_switches import ClientKey, NamedPartition, Wait
+from raylog.model.broker_switches import ClientKey, TopicAndIndex, Wait
 from raylog.model.errors import RetryError
 from raylog.model.features import CUTS_SINCE, PARTNERS_SINCE
 from raylog.model.routing import BrokerEndpoint
@@ -42,9 +42,9 @@ class Ordered(Protocol):
 
     def apply(self, effects: Effects) -> None: ...
 
-    def may_have(self, wait: Wait) -> Iterable[NamedPartition]: ...
+    def may_have(self, wait: Wait) -> Iterable[TopicAndIndex]: ...
 
-    def strays(self, now_s: float) -> Iterable[NamedPartition]: ...
+    def strays(self, now_s: float) -> Iterable[TopicAndIndex]: ...
 
     @property
     def has_open_batches(self) -> bool: ...
@@ -192,8 +192,8 @@ class Switches:
         is_busy = report.waits or report.undrained or report.cuts or notice.paused or strays
         return notice.version == report.version and not is_busy
 
-    def _legacy_strays(self) -> dict[ClientKey, list[NamedPartition]]:
-        found: dict[ClientKey, list[NamedPartition]] = {}
+    def _legacy_strays(self) -> dict[ClientKey, list[TopicAndIndex]]:
+        found: dict[ClientKey, list[TopicAndIndex]] = {}
         now_s = self._clock.monotonic()
         if not self.has_cuts and self._placement.is_recent(now_s):
             for order, connection in self._connections.items():

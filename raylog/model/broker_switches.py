@@ -5,7 +5,7 @@ from typing import Final
 
 ClientKey = tuple[str, str]
 """A client's host and client id. Clients that share both wait for each other, which only costs time."""
-NamedPartition = tuple[str, int]
+TopicAndIndex = tuple[str, int]
 WaitId = tuple[str, int]
 """The name of the waiting gateway, and a number that it never reuses."""
 
@@ -16,7 +16,7 @@ class Wait:
 
     wait_id: WaitId
     client: ClientKey
-    partitions: tuple[NamedPartition, ...]
+    partitions: tuple[TopicAndIndex, ...]
     address: tuple[str, int] | None = None
     """That of the broker that holds the batches."""
     zone: str | None = None
