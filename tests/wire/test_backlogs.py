@@ -6,13 +6,14 @@ A byte quota stands for the gateways' capacity, so the backlog does not depend o
 import asyncio
 from collections import defaultdict
 from contextlib import ExitStack, contextmanager
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import pytest
 from confluent_kafka import Producer
 
 from raylog.gateway.producers.sender import ProduceSender
 from raylog.model.client_quotas import QuotaAlteration
+from raylog.model.errors import RetryError
 from tests.harness.cluster import PATIENCE_S
 from tests.harness.load import until
 from tests.harness.log_reader import whole_log
@@ -26,9 +27,11 @@ _REFRESHES = {"topic.metadata.refresh.interval.ms": 1000}
 
 @contextmanager
 def stale_gateways(cluster):
+    unavailable = Mock(watch_routes=Mock(side_effect=RetryError("The controller is unavailable.")))
     with ExitStack() as stack:
         for node in range(NODES):
-            stack.enter_context(patch.object(cluster.gateway(node)._leaders.routes, "offer", lambda _: None))
+            routes = cluster.gateway(node)._leaders.routes
+            stack.enter_context(patch.multiple(routes, offer=lambda _: None, _controller=unavailable))
         yield
 
 
