@@ -42,6 +42,7 @@ from raylog.protocol.wire import encode_response
 
 @handles(MetadataRequest, 0, 13)
 async def metadata(context: RequestContext, request: MetadataRequest) -> MetadataResponse | bytes:
+    await context.client.redirector.await_leaders(may_create_topics=request.allow_auto_topic_creation)
     zone = await context.client_zone()
     found = await _asked_for(context, request.topics or (), may_create=request.allow_auto_topic_creation)
     routes, broker = context.shown_routes, context.services.broker
@@ -77,7 +78,7 @@ async def metadata(context: RequestContext, request: MetadataRequest) -> Metadat
 def _pauses(context: RequestContext, request: MetadataRequest, topics: Iterable[object]) -> bool:
     """Return whether the response shows no leaders, and if so, tell the connection which topics it pauses."""
     redirector = context.client.redirector
-    if request.topics is None or not redirector.hides_leaders(may_create_topics=request.allow_auto_topic_creation):
+    if not redirector.hides_leaders(may_create_topics=request.allow_auto_topic_creation):
         return False
     for topic in topics:
         if isinstance(topic, TopicRoute):

@@ -61,6 +61,8 @@ class OrderedConnection:
         self.is_strict = False
         """Whether nothing but the holds keeps the producer's order."""
         self.may_cut = False
+        self.fits_full_batches = True
+        """Whether its topics accept the batches in which a backlog returns. If not, a cut is only a last resort."""
         self.obeys_throttle = False
         self._placement, self._switches, self._metrics = shared.placement, shared.switches, shared.metrics
         self._connection = connection
@@ -87,7 +89,7 @@ class OrderedConnection:
 
     def cut_if_overloaded(self, now_s: float) -> None:
         connection = self._connection
-        if self.sender is None or not self._may_cut() or self._closing.is_started:
+        if self.sender is None or not (self._may_cut() and self.fits_full_batches) or self._closing.is_started:
             return
         is_behind = connection.is_reading and now_s - self.sender.last_request_s < 1 and connection.has_unread
         unread_bytes = connection.unread_bytes if is_behind else None
@@ -147,7 +149,7 @@ class OrderedConnection:
         """Return whether the producer's next broker could end its hold soon."""
         if not self._switches.check_contact(now_s):
             return False
-        return self.obeys_throttle or self._may_cut() or not self._connection.has_unread
+        return self.obeys_throttle or (self._may_cut() and self.fits_full_batches) or not self._connection.has_unread
 
     # For ``Switches``
 
@@ -225,6 +227,8 @@ class OrderedConnection:
 
     def _has_moved_once(self, partition: TopicAndIndex) -> bool:
         changes = self._placement.changes(partition, (self.zone(), self._is_pinned))
+        if not self._is_stray(partition):  # the previous broker vouches for the time before this gateway's history
+            return len([one for one in changes if one.previous is not None]) <= 1 <= len(changes)
         return len(changes) == 1 and changes[0].previous is not None
 
     def _was_here(self, partition: TopicAndIndex) -> bool:

@@ -35,6 +35,10 @@ _UNWRITTEN_S_MAX: Final = 600.0
 """A connection's partition may be forgotten after this long without a batch."""
 _STEP: Final = 1000
 """After this many partitions, clients get a turn."""
+_FULL_BATCH_BYTES: Final = 1_000_000
+"""librdkafka's default ``batch.size``. It does not split a batch that is too large."""
+_PAUSE_POLL_S: Final = 0.1
+_PAUSE_POLLS_MAX: Final = 30
 _HINTS_SINCE: Final = 10
 """The first Produce version with leader hints."""
 _THROTTLES_SINCE: Final = 6
@@ -135,6 +139,18 @@ class Redirector:
             return False
         is_producer = self._has_produced or may_create_topics or self._ordered.was_opened_in_pause
         return self._ordered.is_paused and is_producer
+
+    async def await_leaders(self, *, may_create_topics: bool) -> None:
+        """Let a likely consumer wait for the end of a pause, because its lookups would fail without leaders."""
+        for _ in range(0 if may_create_topics or self._has_produced else _PAUSE_POLLS_MAX):
+            if not self.hides_leaders(may_create_topics=False):
+                return
+            await self._shared.clock.sleep(_PAUSE_POLL_S)
+
+    def note_batch_limit(self, size_bytes: int) -> None:
+        """Note the ``max.message.bytes`` of a topic that the connection writes."""
+        if size_bytes < _FULL_BATCH_BYTES and self._ordered is not None:
+            self._ordered.fits_full_batches = False
 
     def cut_if_overloaded(self, now_s: float) -> None:
         if self._ordered is not None:

@@ -110,3 +110,17 @@ def test_a_backlog_keeps_its_order_in_a_move_of_which_no_gateway_has_learnt(tmp_
         assert producer.flush(PATIENCE_S) == 0 and errors == [None] * _RECORDS
         log = whole_log(cluster.bootstrap, "events", [0], fetch_queue_backoff_ms=10)
         assert [int(message.value()) for message in log] == list(range(_RECORDS))
+
+
+def test_a_listing_of_all_topics_does_not_resume_a_paused_producer(tmp_path):
+    with three_nodes(tmp_path, "file") as site:
+        site.create("events")
+        producer = Producer({"bootstrap.servers": site.cluster.bootstrap, "log_level": 0})
+
+        def leaders():
+            return {one.leader for one in producer.list_topics(timeout=PATIENCE_S).topics["events"].partitions.values()}
+
+        until(lambda: -1 not in leaders(), "the partitions have leaders")
+        with patch("raylog.gateway.redirects.switches.Switches.is_paused", return_value=True):
+            assert leaders() == {-1}
+        assert -1 not in leaders()

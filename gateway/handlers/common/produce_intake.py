@@ -104,6 +104,7 @@ class _Intake:
         codec = CODECS.get(settings.compression_type)
         work = None if self._context.client.listener.is_load_balanced else self._services.leaders.work
         redirector = self._context.client.redirector
+        redirector.note_batch_limit(settings.max_message_bytes)
         remote: list[tuple[Batch, BatchHeader]] = []
         for batch in batches:
             error, leader_id = routes.leader_of(route, batch.index)

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field, replace
 from random import Random
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 from uuid import UUID
 
 import pytest
@@ -324,7 +325,9 @@ class Desk:
             has_producer_id=False,
             presence=Presence(SimpleNamespace(has_disconnected=False, is_closed=False), SystemClock()),
             is_consumer=False,
-            redirector=SimpleNamespace(hides_leaders=lambda **_: False, note_software=lambda _: None),
+            redirector=SimpleNamespace(
+                hides_leaders=lambda **_: False, await_leaders=AsyncMock(), note_software=lambda _: None
+            ),
             zone=None,
         )
         self.controller = Controller()

@@ -148,3 +148,28 @@ async def test_a_producer_is_redirected_after_its_leader_was_briefly_unreachable
     with patch.object(gateway.routes, "newer_than", side_effect=[None, EOFError]), pytest.raises(EOFError):
         await gateway.shared.run()
     assert gateway.write(2)
+
+
+@pytest.mark.parametrize(("leader_ids", "has_moved_once"), [([2, 1], True), ([1, 2], False), ([1, 2, 1], False)])
+async def test_a_new_gateway_relies_on_the_history_of_the_previous_broker(leader_ids, has_moved_once):
+    (gateway := Gateway(JAVA, leader_ids[0])).move(5, *leader_ids[1:])
+    gateway.write(6)
+    assert [wait.has_moved_once for wait in (await gateway.report()).waits] == [has_moved_once]
+
+
+@pytest.mark.parametrize(("limit_bytes", "is_redirected"), [(1048588, True), (65536, False)])
+async def test_a_backlog_stays_if_its_topic_would_reject_full_batches(limit_bytes, is_redirected):
+    (gateway := Gateway(LIBRDKAFKA, 1)).redirector.note_software("app")
+    gateway.redirector.note_batch_limit(limit_bytes)
+    gateway.write(1000, producer_id=-1)
+    with patch.object(gateway.shared.switches, "check_contact", return_value=True):
+        assert gateway.redirector._ordered.may_redirect(1000) == is_redirected
+
+
+async def test_a_consumer_that_connects_during_a_pause_waits_for_the_leaders():
+    await (gateway := Gateway(LIBRDKAFKA, 1)).report(paused=[("client", "app")])
+    gateway.redirector.note_software("app")
+    ended = asyncio.create_task(gateway.report())
+    await gateway.redirector.await_leaders(may_create_topics=False)
+    assert not gateway.redirector.hides_leaders(may_create_topics=False)
+    await ended
