@@ -105,6 +105,7 @@ nav:
       - design/produce-order.md
       - design/validation.md
       - design/redirects.md
+      - design/relay.md
       - design/late-requests.md
       - design/transaction-timeouts.md
       - design/reads.md

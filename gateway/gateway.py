@@ -62,6 +62,8 @@ from raylog.model.settings.listeners import Listener
 from raylog.protocol.fetch_codec import FETCH_KEY
 from raylog.protocol.frame_memory import FrameMemory
 from raylog.protocol.node_listener import OtherNodes
+from raylog.protocol.relay.files import RelayFiles
+from raylog.protocol.relay.relay import Relay
 from raylog.protocol.sockets import bound_socket
 from raylog.storage.block_cache import BlockCache
 from raylog.storage.stores.object_store import ObjectStore
@@ -128,6 +130,7 @@ class Gateway:
         connect: Connect | None = None,
         other_nodes: OtherNodes | None = None,
         usage: Callable[[], ProcessUsage] = process_usage,
+        relay_files: RelayFiles | None = None,
     ) -> None:
         """Create a gateway. Create and use it on one event loop.
 
@@ -137,6 +140,7 @@ class Gateway:
         - ``connect``: connects to leaders. With None, only leaders on this node are reachable.
         - ``other_nodes``: how the zone's gateways on other nodes reach this one. None if there are no other nodes.
         - ``usage``: measures the resource usage of the process.
+        - ``relay_files``: the relay's folder, if the cluster has one.
 
         The caller keeps ownership of the store. Raises InvalidError for an invalid certificate.
         """
@@ -155,6 +159,7 @@ class Gateway:
         self._apis = served_apis()
         self._metrics = GatewayMetrics(registry, self._apis)
         self._zones = ZoneTraffic(place.rack, self._metrics.zone_bytes)
+        self._relay = None if relay_files is None else Relay(relay_files, "gateway", limits.relay, clock, self._log)
         self._leaders = Leaders(
             controller=controller,
             connect=connect or LeaderSockets(place.node_id),
@@ -168,6 +173,7 @@ class Gateway:
             zones=self._zones,
             object_wals=object_wals,
             memory=FrameMemory(limits.gateway.shared_bytes_max),
+            relay=self._relay,
         )
         self.readiness = Readiness(self._leaders.routes, controller, clock, self._log)
         self._audit = AuditLog(
@@ -399,6 +405,8 @@ class Gateway:
     def _background_tasks(self, server: ClientServer) -> Iterator[Coroutine[Any, Any, None]]:
         """Yield the background tasks that run for as long as the gateway serves."""
         yield from self._leaders.parts()
+        if self._relay is not None:
+            yield self._relay.run()
         yield self._peers.run()
         yield self._audit.run()
         yield self._audit.writer.run()
@@ -498,6 +506,8 @@ class Gateway:
     def _publish(self) -> None:
         self._metrics.publish()
         self._zones.publish()
+        if self._relay is not None:
+            self._metrics.publish_relay(self._relay)
 
     def _start_task(self, part: Coroutine[Any, Any, None]) -> None:
         """Start a background task. If the task fails, the gateway fails with the same error."""

@@ -11,6 +11,8 @@ from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 from raylog.gateway.outages import OUTAGE_S, WATCHED_APIS, Outages
 from raylog.model.runtime.buffered_metrics import BufferedHistogram
 from raylog.model.runtime.clock import Clock
+from raylog.protocol.relay.messages import Way
+from raylog.protocol.relay.relay import Relay
 from raylog.protocol.wire import api_name
 
 _LATENCY_BUCKETS_S: Final = (0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30)
@@ -137,6 +139,13 @@ class GatewayMetrics:
             "cross-zone traffic, and otherwise no.",
             ["link", "direction", "zone", "peer_zone", "crosses"],
         )
+        self._relay_bytes = counter(
+            "raylog_gateway_relay_bytes",
+            "Bytes exchanged with leaders in other zones that were large enough for the relay. The label way is ring "
+            "or wal if a file carried them, and socket after a fallback.",
+            ["direction", "way"],
+        )
+        self._published_relay_bytes: dict[tuple[str, Way], int] = {}
         self.peers = gauge(
             "raylog_gateway_peers", "Other gateways of the same zone that are listed and have not failed."
         )
@@ -192,6 +201,13 @@ class GatewayMetrics:
     def publish(self) -> None:
         for api in self.apis.values():
             api.publish()
+
+    def publish_relay(self, relay: Relay) -> None:
+        for direction, totals in ("sent", relay.sent_bytes), ("received", relay.received_bytes):
+            for way in Way:
+                new_bytes = totals[way] - self._published_relay_bytes.get((direction, way), 0)
+                self._relay_bytes.labels(direction, way.name.lower()).inc(new_bytes)
+                self._published_relay_bytes[direction, way] = totals[way]
 
     def publish_health(self, clock: Clock) -> None:
         """Update the heartbeat, and count the past second for each API that has an outage."""

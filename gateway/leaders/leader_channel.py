@@ -28,7 +28,7 @@ from raylog.model.runtime.clock import Clock
 from raylog.model.runtime.tasks import discard_result
 from raylog.model.runtime.unexpected import report
 from raylog.partition.produce_order import NO_CHAIN, Chain
-from raylog.protocol.frame_compression import CompressingProtocol, is_compressed
+from raylog.protocol.frame_compression import is_compressed
 from raylog.protocol.frame_memory import GREETING_ID, FrameMemory, encode_offer, hang_up
 from raylog.protocol.internal import (
     CHAIN_MAX,
@@ -44,6 +44,7 @@ from raylog.protocol.internal import (
     encode_chain,
     encode_origin,
 )
+from raylog.protocol.relay.connection import RelayingProtocol
 from raylog.protocol.turns import Turns
 from raylog.protocol.wire import encode_request, response_correlation_id
 
@@ -119,7 +120,7 @@ class _InFlight:
         return self.is_idempotent and not self.response.done() and self.sends_before < _REPEATS_MAX
 
 
-class LeaderChannel(CompressingProtocol):
+class LeaderChannel(RelayingProtocol):
     """One connection to a leader process, which carries many concurrent requests.
 
     Requests are queued until the connection is open. A closed channel never reconnects.
@@ -322,7 +323,7 @@ class LeaderChannel(CompressingProtocol):
                 self.fail(f"The connection to leader {self.endpoint.leader_id} timed out as it opened.")
                 return
             self.connect_timeout.reschedule(None)
-        if self._chains and any(request.response.done() or request.is_late for request in self._in_flight.values()):
+        if self._has_late_produce():
             # A Produce request that has failed or is late must not be written, and those behind it must not overtake
             # it. Their senders resend or fail them.
             self.fail(f"A request for leader {self.endpoint.leader_id} timed out before the connection was open.")
@@ -332,6 +333,12 @@ class LeaderChannel(CompressingProtocol):
         waiting, self._not_yet_sent = self._not_yet_sent, None
         if waiting:
             self.write(waiting)
+
+    def may_send_after(self, waited_s: float) -> bool:
+        return waited_s <= _SUSPENDED_S or not self._has_late_produce()
+
+    def _has_late_produce(self) -> bool:
+        return bool(self._chains) and any(one.response.done() or one.is_late for one in self._in_flight.values())
 
     def _drop_late(self) -> None:
         """Remove the requests that have become late while they waited for the connection."""

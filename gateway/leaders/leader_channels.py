@@ -16,6 +16,7 @@
   marked ``stuck`` and gets no further fetches or idempotent batches on that lane until it does.
 - Cross-zone connections are compressed, except for the ``OTHER`` lane under TLS. That lane carries group members' own
   data, which a client that observes packet sizes could otherwise guess byte by byte (the CRIME attack).
+- If the cluster has a relay, the cross-zone lanes with records use it.
 """
 
 import asyncio
@@ -30,6 +31,7 @@ from raylog.gateway.leaders.leader_channel import Encode, Lane, LeaderChannel, e
 from raylog.gateway.leaders.routing import RouteFollower
 from raylog.gateway.leaders.zone_traffic import Link, ZoneTraffic, node_zone
 from raylog.model.errors import RetryError, StaleRouteError
+from raylog.model.features import RELAY_SINCE
 from raylog.model.ids import LeaderId
 from raylog.model.limits import GatewayLimits
 from raylog.model.routing import LeaderEndpoint
@@ -41,6 +43,7 @@ from raylog.model.runtime.tasks import discard_result, start_background, wait_an
 from raylog.protocol.frame_memory import FrameMemory
 from raylog.protocol.framing import FrameProtocol
 from raylog.protocol.internal import CHAIN_MAX, Origin
+from raylog.protocol.relay.relay import Relay
 from raylog.protocol.turns import SHARED_TURN_S, TurnQueue, Turns
 
 _NEVER = float("inf")
@@ -85,6 +88,7 @@ class LeaderChannels:
         zone: str | None = None,
         zones: ZoneTraffic | None = None,
         memory: FrameMemory | None = None,
+        relay: Relay | None = None,
     ) -> None:
         """Create the channel pool.
 
@@ -113,6 +117,7 @@ class LeaderChannels:
         self._zone = zone
         self._zones = zones
         self.memory = memory
+        self._relay = relay
         self._connect = connect
         self._turn_queue = TurnQueue(clock, SHARED_TURN_S)
         self._channels: dict[tuple[LeaderId, Lane], LeaderChannel] = {}
@@ -260,6 +265,7 @@ class LeaderChannels:
             channel.expire(now)
             self._count(channel, key[1])
             self._compress(channel, key[1])
+            self._use_relay(channel, key[1])
             is_over = channel.is_closed and (channel.connecting is None or channel.connecting.done())
             if is_over and self._channels[key] is channel:  # a successor may have taken its place
                 del self._channels[key]
@@ -307,11 +313,18 @@ class LeaderChannels:
         A TLS connection that carries group requests stays uncompressed, because packet sizes could reveal group
         members' data (the CRIME attack).
         """
-        if self._zone is None or channel.accepts_compressed or not channel.is_open:
-            return
         is_confidential = channel.is_encrypted and lane is Lane.OTHER
-        if not is_confidential and node_zone(self._routes.index, channel.endpoint.node_id) not in (None, self._zone):
+        if not (channel.accepts_compressed or is_confidential) and self._crosses_zones(channel):
             channel.offer_compression()
+
+    def _use_relay(self, channel: LeaderChannel, lane: Lane) -> None:
+        if self._relay is not None and lane is not Lane.OTHER and self._crosses_zones(channel):
+            channel.use_relay(self._relay, may_offer=self._routes.table.metadata_version >= RELAY_SINCE)
+
+    def _crosses_zones(self, channel: LeaderChannel) -> bool:
+        if self._zone is None or not channel.is_open:
+            return False
+        return node_zone(self._routes.index, channel.endpoint.node_id) not in (None, self._zone)
 
     def _give_up(self, channel: LeaderChannel, lane: Lane, endpoint: LeaderEndpoint | None) -> None:
         """Close a channel whose leader has moved or exited. If the leader has a new ``endpoint``, resend the idempotent
@@ -374,6 +387,7 @@ class LeaderChannels:
             self._give_up(channel, lane, channel.endpoint)  # the leader moved during this attempt
         self._back_offs.pop(endpoint, None)
         self._compress(channel, lane)
+        self._use_relay(channel, lane)
         return True
 
 

@@ -25,6 +25,7 @@ from raylog.model.runtime.logs import RoleLogger
 from raylog.protocol.frame_memory import FrameMemory
 from raylog.protocol.framing import FrameProtocol
 from raylog.protocol.handshake import ClusterSecret, connect
+from raylog.protocol.relay.relay import Relay
 
 
 class LeaderSockets:
@@ -88,6 +89,7 @@ class Leaders:
         zones: ZoneTraffic | None = None,
         object_wals: Collection[str] = (),
         memory: FrameMemory | None = None,
+        relay: Relay | None = None,
     ) -> None:
         """Set up the routing table, connection pool and router for requests to leader processes.
 
@@ -109,6 +111,7 @@ class Leaders:
             zone=zone,
             zones=zones,
             memory=memory,
+            relay=relay,
         )
         self.router = Router(
             self.routes, self.channels, zone=zone, object_wals=object_wals, straggler_s_max=limits.straggler_s_max

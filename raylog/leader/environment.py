@@ -8,6 +8,7 @@ from raylog.model.ids import LeaderId
 from raylog.model.limits import Limits
 from raylog.model.runtime.clock import Clock, Random
 from raylog.model.runtime.logs import RoleLogger
+from raylog.protocol.relay.relay import Relay
 from raylog.storage.stores.object_store import ObjectStore
 
 
@@ -22,3 +23,4 @@ class Environment:
     logger: RoleLogger
     fail: Callable[[Exception], None]
     """Stops the leader after a fatal error, such as being fenced or a broken invariant."""
+    relay: Relay | None = None

@@ -27,8 +27,11 @@ from raylog.model.runtime.clock import Clock, Random
 from raylog.model.runtime.logs import fields, role_logger
 from raylog.model.runtime.tasks import start_background
 from raylog.protocol.node_listener import OtherNodes
+from raylog.protocol.relay.files import RelayFiles
+from raylog.protocol.relay.relay import Relay
 from raylog.source.cluster import SourceCluster
 from raylog.storage.stores.object_store import ObjectStore
+from raylog.storage.wals.file_wal import FileWal
 from raylog.storage.wals.wal import Wal
 
 _FLUSH_ON_CLOSE_S_MAX = 20.0
@@ -58,6 +61,7 @@ class Leader:
         usage: Callable[[], ProcessUsage] = process_usage,
         open_source: OpenSource | None = None,
         open_primary: OpenPrimary | None = None,
+        relay_files: RelayFiles | None = None,
     ) -> None:
         """Create a leader. This must be called on the event loop that will run it.
 
@@ -67,7 +71,9 @@ class Leader:
         - ``usage`` returns the resource usage of this process.
         - ``open_source`` creates the client for a link's source cluster. The default is a real network client.
         - ``open_primary`` opens the primary's bucket, if this cluster is a standby.
+        - ``relay_files`` is the relay's folder, if the cluster has one.
         """
+        logger = self._logger = role_logger("leader", leader=leader_id, node=node_id)
         self._environment = Environment(
             leader_id=leader_id,
             store=store,
@@ -75,10 +81,10 @@ class Leader:
             rng=rng,
             limits=limits,
             metrics=LeaderMetrics(registry, leader_id),
-            logger=role_logger("leader", leader=leader_id, node=node_id),
+            logger=logger,
             fail=self.fail,
+            relay=None if relay_files is None else Relay(relay_files, "leader", limits.relay, clock, logger),
         )
-        self._logger = self._environment.logger
         self._node_id = node_id
         self._wal = wal
         self._controller = controller
@@ -127,6 +133,9 @@ class Leader:
             raise StaleRouteError("The leader was closed during startup.")
         parts = self._parts = self._make_parts(environment, recovered, self._wal)
         parts.start()
+        if (relay := environment.relay) is not None:
+            wal_folder = self._wal.report_writes(relay.wal.add) if isinstance(self._wal, FileWal) else None
+            self._tasks.begin(relay.run(wal_folder))
         endpoint = await self._listen(parts)
         for work in parts.background():
             self._tasks.begin(work)

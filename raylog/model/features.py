@@ -42,6 +42,8 @@ UPSERTS_SINCE: Final = 14
 CUTS_SINCE: Final = 15
 """The first version in which gateways give an overloaded producer's backlog back. Earlier controllers lack the calls
 that keep its batches in order across brokers."""
+RELAY_SINCE: Final = 15
+"""The first version in which gateways offer the relay. Earlier leaders would take the offer for a malformed request."""
 
 FEATURES_BY_VERSION: Final = {
     6: "manual replica assignments, replication factors, per-broker settings, client metrics subscriptions",
@@ -56,7 +58,7 @@ FEATURES_BY_VERSION: Final = {
     "backups that know the retention defaults of the configuration file",
     14: "partner brokers, which balance the gateways and keep the requests per byte constant as the cluster grows; "
     "upsert tables and raylog.table.transform",
-    15: "redirects for producers with a backlog, so that added nodes relieve an overloaded cluster",
+    15: "the relay between zones, and redirects for producers with a backlog, so that added nodes relieve an overload",
 }
 """The features that each metadata version introduces."""
 

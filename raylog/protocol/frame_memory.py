@@ -26,6 +26,7 @@ import pyarrow as pa
 from raylog.model.errors import InvalidError
 from raylog.model.runtime import system
 from raylog.model.runtime.buffers import Buffer
+from raylog.protocol.frame_references import Span, decode_reference, encode_reference
 from raylog.protocol.internal import ERROR_BIT
 
 SIZE_BYTES: Final = 4
@@ -35,14 +36,11 @@ GREETING_ID: Final = -1
 _OFFER: Final = -2
 _REFERENCE: Final = -1
 """``_OFFER`` and ``_REFERENCE`` are sent in place of an API key."""
-_IN_PLACE: Final = -1
-"""A special shared memory position, which means that this part of the request is sent inline over the socket."""
 _I32 = struct.Struct(">i")
 _KEY = struct.Struct(">h")
 _RESPONSE = struct.Struct(">ii")  # size, correlation id
 _OFFER_HEAD = struct.Struct(">ihi")  # size, key, correlation id; then the memory's location
 _REFERENCE_HEAD = struct.Struct(">ihi")  # size, key, size of the frame with its prefix; then its parts
-_PART = struct.Struct(">qi")  # position in the memory, size
 BLOCK_BYTES: Final = 5 << 18
 """The block size, which fits a 1 MiB batch (the usual maximum of producers) and the rest of its request."""
 
@@ -128,22 +126,15 @@ class FrameMemory:
         Each buffer that lies in the shared memory is replaced by its position and size. Other buffers are sent inline.
         The leader must already have opened the memory.
         """
-        reference = bytearray(_REFERENCE_HEAD.size)
-        whole_bytes = referred_bytes = 0
-        for buffer in buffers:
-            size_bytes = len(buffer)
-            whole_bytes += size_bytes
-            position = pa.py_buffer(buffer).address - self.address
-            if 0 <= position < self._size_bytes:
-                referred_bytes += size_bytes
-                reference += _PART.pack(position, size_bytes)
-            else:
-                reference += _PART.pack(_IN_PLACE, size_bytes)
-                reference += buffer
-        if not referred_bytes:
+        reference = encode_reference(buffers, self._position_of)
+        if reference is None:
             return buffers
-        _REFERENCE_HEAD.pack_into(reference, 0, len(reference) - SIZE_BYTES, _REFERENCE, whole_bytes)
-        return (reference,)
+        size_bytes = _REFERENCE_HEAD.size - SIZE_BYTES + len(reference)
+        return (_REFERENCE_HEAD.pack(size_bytes, _REFERENCE, sum(map(len, buffers))) + reference,)
+
+    def _position_of(self, buffer: Buffer) -> int | None:
+        position: int = pa.py_buffer(buffer).address - self.address
+        return position if 0 <= position < self._size_bytes else None
 
 
 def encode_offer(place: str, correlation_id: int) -> list[Buffer]:
@@ -205,15 +196,13 @@ class SharedFrames:
             (whole_bytes,) = _I32.unpack_from(reference, _KEY.size)
             if not SIZE_BYTES <= whole_bytes <= SIZE_BYTES + bytes_max:
                 raise InvalidError(f"A frame of {whole_bytes} bytes is too long.")
-            whole, end, at = claim(whole_bytes), 0, _REFERENCE_HEAD.size - SIZE_BYTES
-            while end < whole_bytes:
-                position, size_bytes = _PART.unpack_from(reference, at)
-                at += _PART.size
-                source: Buffer = self._view
-                if position == _IN_PLACE:
-                    source, position, at = reference, at, at + size_bytes
-                whole[end : end + size_bytes] = source[position : position + size_bytes]
-                end += size_bytes
+            whole, end = claim(whole_bytes), 0
+            for part in decode_reference(reference[_REFERENCE_HEAD.size - SIZE_BYTES :]):
+                content = self._view[part.position :][: part.size_bytes] if isinstance(part, Span) else part
+                whole[end : end + len(content)] = content
+                end += len(content)
+            if end != whole_bytes:
+                raise ValueError("its parts do not add up to its size")
         except (struct.error, ValueError) as error:
             raise InvalidError(f"A reference to a frame cannot be read: {error}.") from error
         return None if self._end.poll(0) else whole[SIZE_BYTES:].toreadonly()

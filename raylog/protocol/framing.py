@@ -101,6 +101,8 @@ class FrameProtocol(asyncio.BufferedProtocol):
         self._is_reset = False
         self._is_transport_paused = False
         self._is_cutting = False
+        self._is_queueing = False
+        """Whether frames pass through a subclass's queue, which then decides when to read the socket."""
         self.is_closed = False
         """Whether the connection is closing or closed. Further writes are dropped."""
         self.is_encrypted = False
@@ -291,7 +293,7 @@ class FrameProtocol(asyncio.BufferedProtocol):
         self._update_transport_pause()
 
     def _update_transport_pause(self) -> None:
-        is_paused = self._is_awaiting_turn or not self.is_reading
+        is_paused = not self._may_queue() if self._is_queueing else self._is_awaiting_turn or not self.is_reading
         if self._transport is None or self.is_closed or self._is_transport_paused == is_paused:
             return
         self._is_transport_paused = is_paused
@@ -410,15 +412,19 @@ class FrameProtocol(asyncio.BufferedProtocol):
             if may_have_unread and self.reads_to_end and not self._is_reset:
                 connection = transport.get_extra_info("socket")
                 self._is_reset = connection is not None and system.is_reset(connection)
-            if self._is_reset:
-                return
-            self.traffic.sent_bytes += size_bytes
-            if self.is_encrypted:
-                self._send_encrypted(transport, unsent)
-            elif (self._files and self.is_sending_files) or (size_bytes >= FILE_BYTES_MIN and has_files(unsent)):
-                self._send_files(transport, unsent)
-            else:
-                transport.writelines(unsent)  # type: ignore[arg-type]  # none is a part of a file
+            if not self._is_reset:
+                self._transmit(unsent, size_bytes)
+
+    def _transmit(self, parts: list[Part], size_bytes: int) -> None:
+        transport = self._transport
+        assert transport is not None
+        self.traffic.sent_bytes += size_bytes
+        if self.is_encrypted:
+            self._send_encrypted(transport, parts)
+        elif (self._files and self.is_sending_files) or (size_bytes >= FILE_BYTES_MIN and has_files(parts)):
+            self._send_files(transport, parts)
+        else:
+            transport.writelines(parts)  # type: ignore[arg-type]  # none is a part of a file
 
     def _send_encrypted(self, transport: asyncio.Transport, parts: list[Part]) -> None:
         try:
@@ -529,20 +535,30 @@ class FrameProtocol(asyncio.BufferedProtocol):
 
     # Receiving
 
+    def _may_queue(self) -> bool:
+        raise TypeError(f"{type(self).__name__} has no queue")
+
+    def _queue_frame(self, frame: bytes | memoryview) -> None:
+        raise TypeError(f"{type(self).__name__} has no queue")
+
     def _deliver_frames(self) -> None:
         """Deliver the complete frames in the receive buffer until reading is paused, and move the remainder to the
         front."""
         self._is_cutting = True
         start, end = 0, self._end
         try:
-            while end - start >= SIZE_BYTES and self._may_deliver():
+            while end - start >= SIZE_BYTES and (self._may_queue() if self._is_queueing else self._may_deliver()):
                 size = _SIZE.unpack_from(self._small, start)[0]
                 body = start + SIZE_BYTES
                 if not 0 <= size <= self._max_frame_bytes:
                     self._refuse(size)
                 elif body + size <= end:
                     start = body + size
-                    self._deliver(self._small_view[body:start].tobytes())
+                    frame = self._small_view[body:start].tobytes()
+                    if self._is_queueing:
+                        self._queue_frame(frame)
+                    else:
+                        self._deliver(frame)
                 elif SIZE_BYTES + size <= _RECEIVE_BYTES:
                     self._grow_small(SIZE_BYTES + size)
                     break
@@ -584,7 +600,10 @@ class FrameProtocol(asyncio.BufferedProtocol):
         assert self._large is not None
         frame = self._large.toreadonly() if self._block is None else self._block.frame()
         self._large = self._block = None
-        self._deliver(frame)
+        if self._is_queueing:
+            self._queue_frame(frame)
+        else:
+            self._deliver(frame)
 
     def _refuse(self, size: int) -> None:
         error = InvalidError(

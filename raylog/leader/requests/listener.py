@@ -29,7 +29,7 @@ from raylog.model.runtime.logs import fields
 from raylog.model.runtime.tasks import gather
 from raylog.partition.produce_order import NO_CHAIN, AppendOrder
 from raylog.protocol.fetch_codec import FetchResults, fetch_codec
-from raylog.protocol.frame_compression import CompressingProtocol, is_compressed
+from raylog.protocol.frame_compression import is_compressed
 from raylog.protocol.frame_memory import GREETING, SharedFrames, is_offer, is_shared_memory_frame
 from raylog.protocol.gather import Part
 from raylog.protocol.internal import (
@@ -47,6 +47,8 @@ from raylog.protocol.internal import (
 )
 from raylog.protocol.list_offsets_codec import read_any_request
 from raylog.protocol.node_listener import NodeListener, OtherNodes
+from raylog.protocol.relay.connection import RelayingProtocol
+from raylog.protocol.relay.messages import is_relay_frame
 from raylog.protocol.topic_produce import PRODUCE, ProduceRecogniser, ProduceShapes
 from raylog.protocol.turns import SHARED_TURN_S, TurnQueue, Turns
 from raylog.protocol.wire import RequestHead, api_name, encode_response, request_head
@@ -55,7 +57,7 @@ _CLOSE_S_MAX: Final = 2.0
 _FETCH: Final = 1
 
 
-class LeaderConnection(CompressingProtocol):
+class LeaderConnection(RelayingProtocol):
     """One gateway's connection."""
 
     def __init__(self, listener: "Listener") -> None:
@@ -123,6 +125,9 @@ class LeaderConnection(CompressingProtocol):
             return
         if self._shared is not None and is_shared_memory_frame(frame):
             self._read_shared(self._shared, frame)
+            return
+        if is_relay_frame(frame):
+            self.relay_offered(self._environment.relay, frame)
             return
         if self._origin is None and (origin := decode_origin(frame)) is not None:
             self._identify(origin)

@@ -43,10 +43,12 @@ from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 from raylog.model.errors import FencedError, RetryError
 from raylog.model.ids import LeaderId, LogEpoch, Lsn
+from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.clock import Clock
 from raylog.model.runtime.logs import RoleLogger, fields, role_logger
 from raylog.storage.wals.wal import NO_BUCKETS, FlushPolicy
@@ -128,6 +130,7 @@ class FileWal:
         self._segments: SegmentLog | None = None
         self._on_durable: Callable[[Lsn], None] | None = None
         self._on_fatal: Callable[[Exception], None] | None = None
+        self._on_written: Callable[[str, int, list[Buffer]], None] | None = None
         self._tasks: tuple[()] | tuple[asyncio.Task[None], asyncio.Task[None]] = ()
         self._queue: deque[WalEntry] = deque()
         self._queued_bytes = 0
@@ -283,6 +286,11 @@ class FileWal:
             asyncio.create_task(self._guarded(self._pool.run), name=f"wal-spares-{self._leader_id}"),
             asyncio.create_task(self._guarded(self._commit_all), name=f"wal-commits-{self._leader_id}"),
         )
+
+    def report_writes(self, on_written: Callable[[str, int, list[Buffer]], None]) -> Path:
+        """Report the segment, position and buffers of each synced write from now on. Return the segments' folder."""
+        self._on_written = on_written
+        return self._disk.folder
 
     def _has_room_for_segment(self, size_bytes: int) -> bool:
         """Return whether the disk has space for a new WAL file of this size. If the bucket is on the same disk, enough
@@ -450,6 +458,9 @@ class FileWal:
             self._record_commit_time(started, self._clock.monotonic())
         else:
             await self._offload(partial(self._write_and_check_fence, writes))
+        if self._on_written is not None:
+            for write in writes:
+                self._on_written(write.segment.name, write.position, write.buffers)
         self._set_synced(last_lsn)
         self._trim_flushed()
         self._acknowledge(last_lsn)

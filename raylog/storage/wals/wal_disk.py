@@ -54,6 +54,7 @@ class SegmentFile(Protocol):
 class WalDisk(Protocol):
     url: str
     """The URL of the mount."""
+    folder: Path
 
     def exists(self) -> bool:
         """Return whether a WAL has ever been opened in this folder."""

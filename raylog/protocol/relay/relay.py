@@ -1,0 +1,87 @@
+"""The part of the relay that all connections of a process share, and the life cycle of its ring."""
+
+import asyncio
+import secrets
+from collections import Counter
+from contextlib import suppress
+from math import inf
+from pathlib import Path
+from typing import Final
+
+from raylog.model.limits import RelayLimits
+from raylog.model.runtime.clock import Clock
+from raylog.model.runtime.logs import RoleLogger, fields
+from raylog.protocol.relay.files import RING_SUFFIX, RelayFiles
+from raylog.protocol.relay.messages import Way
+from raylog.protocol.relay.reader import Reader
+from raylog.protocol.relay.ring import Ring
+from raylog.protocol.relay.wal_places import WalPlaces
+
+TOUCH_S: Final = 5.0
+ABANDONED_S: Final = 900.0
+_WARNING_GAP_S: Final = 60.0
+_REMOVAL_S_MAX: Final = 0.5
+
+
+class Relay:
+    """Keep ``run`` running as a background task."""
+
+    def __init__(self, files: RelayFiles, owner: str, limits: RelayLimits, clock: Clock, log: RoleLogger) -> None:
+        """``owner`` starts the ring's name, for the benefit of operators."""
+        self.limits = limits
+        self.clock = clock
+        self.ring = Ring(files, clock, self.warn, size_bytes=limits.ring_bytes, write_bytes_max=limits.write_bytes_max)
+        self.reader = Reader(files, clock, self.warn, limits.chunk_bytes_min)
+        self.wal = WalPlaces(bytes_min=limits.chunk_bytes_min, bytes_max=limits.ring_bytes // 4)
+        self.sent_bytes: Counter[Way] = Counter()
+        self.received_bytes: Counter[Way] = Counter()
+        """Both leave out the frames that are too small to relay."""
+        self._files = files
+        self._owner = owner
+        self._log = log
+        self._warned_s = self._tidied_s = -inf
+
+    def warn(self, error: object) -> None:
+        if (now_s := self.clock.monotonic()) - self._warned_s >= _WARNING_GAP_S:
+            self._warned_s = now_s
+            self._log.warning("the relay is falling back to the socket", extra=fields(error=error))
+
+    async def run(self, wal_folder: Path | None = None) -> None:
+        """Keep a ring in the folder until cancelled. ``wal_folder`` is that of a leader's file WAL."""
+        try:
+            while True:
+                try:
+                    await self._keep_ring()
+                    if wal_folder is not None:
+                        self.wal.folder, wal_folder = await self._files.name_of(wal_folder), None
+                except OSError as error:
+                    self.warn(error)
+                await self.clock.sleep(TOUCH_S)
+        except asyncio.CancelledError:
+            try:
+                await self._remove_ring()
+            finally:
+                self._files.close()
+            raise
+
+    async def _keep_ring(self) -> None:
+        if self.ring.name is not None:
+            try:
+                await self._files.touch(self.ring.name)
+            except OSError:
+                await self._remove_ring()
+        if self.ring.name is None:
+            # Peers learn a name only once its file exists, because NFS clients remember missing names.
+            name = f"{self._owner}-{secrets.token_hex(8)}{RING_SUFFIX}"
+            await self._files.create(name, self.limits.ring_bytes)
+            self.ring.name = name
+        if self.clock.monotonic() - self._tidied_s >= ABANDONED_S:
+            self._tidied_s = self.clock.monotonic()
+            await self._files.remove_abandoned(self.ring.name, ABANDONED_S)
+
+    async def _remove_ring(self) -> None:
+        name, self.ring.name = self.ring.name, None
+        if name is not None:
+            with suppress(OSError, TimeoutError):
+                async with asyncio.timeout(_REMOVAL_S_MAX):
+                    await self._files.remove(name)
