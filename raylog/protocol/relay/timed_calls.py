@@ -67,6 +67,6 @@ class TimedCalls:
     def _add_sample(self, seconds: float) -> None:
         self._recent_s.append(seconds)
         self._count += 1
-        if self._count % _UPDATE_SAMPLES == 0:
+        if self._count % _UPDATE_SAMPLES == 0 or seconds > self._patience_s:
             slow_s = sorted(self._recent_s)[len(self._recent_s) * 99 // 100]
             self._patience_s = min(max(_MARGIN * slow_s, _PATIENCE_S_MIN), _PATIENCE_S_MAX)
