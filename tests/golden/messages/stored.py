@@ -1,4 +1,7 @@
-"""The releases' layouts. Each file holds only those that differ from the release before, and null for removed ones."""
+"""The releases' layouts, and the API versions of their leaders.
+
+A file of layouts holds only those that differ from the release before, and null for removed ones.
+"""
 
 import json
 from pathlib import Path
@@ -27,3 +30,15 @@ def write(release: str, layouts: dict[str, Layout]) -> None:
 def _before(release: str) -> dict[str, Layout]:
     index = RELEASES.index(release)
     return read(RELEASES[index - 1]) if index else {}
+
+
+def leader_path_of(release: str) -> Path:
+    return Path(__file__).with_name(f"{release}-leader.json")
+
+
+def read_leader(release: str) -> tuple[int, set[tuple[int, int]]]:
+    """Return a release's newest metadata version, and each API key and version that its leaders serve."""
+    assert leader_path_of(release).exists(), f"Release {release} has no APIs yet: run python -m tests.golden.messages."
+    leader = json.loads(leader_path_of(release).read_text("utf-8"))
+    served = {(key, version) for key, lowest, highest in leader["apis"] for version in range(lowest, highest + 1)}
+    return leader["metadata_version"], served
