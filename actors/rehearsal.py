@@ -32,7 +32,8 @@ from raylog.model.limits import Limits
 from raylog.model.routing import LeaderEndpoint
 from raylog.model.runtime.clock import Clock, SystemClock, system_random
 from raylog.model.runtime.logs import role_logger
-from raylog.protocol.frame_memory import GREETING, SIZE_BYTES
+from raylog.protocol.frame_memory import SIZE_BYTES
+from raylog.protocol.internal.connection import GREETING
 from raylog.protocol.messages import request_types
 from raylog.protocol.records import Record, encode_batch
 from raylog.protocol.topic_produce import PRODUCE

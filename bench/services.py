@@ -17,7 +17,7 @@ from typing import Any, Final, Self
 from kio.schema.errors import ErrorCode
 
 from bench.servers import ServerError
-from raylog.coordination.internal import Api
+from raylog.protocol.internal.versions import Api
 from raylog.protocol.values import ms
 from tests.harness.group_connection import Connection, await_coordinators
 from tests.harness.share_member import ShareMember

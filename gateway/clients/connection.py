@@ -15,7 +15,6 @@ from typing import Any, Final, Protocol
 
 from kio.schema.errors import ErrorCode
 
-from raylog.coordination.internal import NEWER_GROUPS
 from raylog.gateway.authentication.mechanisms import (
     RAW_TOKEN,
     SASL_AUTHENTICATE,
@@ -52,7 +51,6 @@ from raylog.model.client_quotas import FETCHED_BYTES, PRODUCED_BYTES
 from raylog.model.client_zones import Evidence
 from raylog.model.config import HostPort
 from raylog.model.errors import InvalidError
-from raylog.model.features import GROUPS_SINCE
 from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.tasks import discard_error
 from raylog.model.schemas_topic import REGISTRY_USER
@@ -62,7 +60,8 @@ from raylog.model.text.hosts import java_host
 from raylog.protocol.fetch_codec import FETCH_KEY
 from raylog.protocol.frame_memory import SIZE_BYTES
 from raylog.protocol.framing import FrameProtocol
-from raylog.protocol.internal import ERROR_BIT
+from raylog.protocol.internal.connection import ERROR_BIT
+from raylog.protocol.internal.versions import VERSIONS_SINCE, is_enabled
 from raylog.protocol.list_offsets_codec import read_any_request
 from raylog.protocol.topic_produce import PRODUCE, ProduceRecogniser, ProduceShapes, TopicProduce
 from raylog.protocol.turns import TurnQueue, Turns
@@ -455,7 +454,7 @@ class ClientConnection(FrameProtocol):
             if (
                 api is None
                 or not api.min_version <= head.api_version <= api.max_version
-                or self._needs_finished_upgrade(api)
+                or self._needs_finished_upgrade(head)
             ):
                 self._respond_unsupported(api, head, frame)
                 return
@@ -468,9 +467,10 @@ class ClientConnection(FrameProtocol):
             api = with_share_redirect(api, self.zone, request)
         self._dispatch(api, head, frame, request)
 
-    def _needs_finished_upgrade(self, api: Api) -> bool:
-        """Return whether the API is for a group protocol that is disabled until the cluster's upgrade is finished."""
-        return api.key in NEWER_GROUPS and self._routes.table.metadata_version < GROUPS_SINCE
+    def _needs_finished_upgrade(self, head: RequestHead) -> bool:
+        """Return whether the request's API version is disabled until the cluster's upgrade is finished."""
+        key = head.api_key
+        return key in VERSIONS_SINCE and not is_enabled(key, head.api_version, self._routes.table.metadata_version)
 
     def _respond_unsupported(self, api: Api | None, head: RequestHead, frame: Buffer) -> None:
         if api is None or api.unsupported is None:

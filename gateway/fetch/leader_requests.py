@@ -1,6 +1,6 @@
 """Sends Fetch requests to leader processes, and decodes the read plans in their responses.
 
-Leaders in other zones are asked for read plans instead of records (``raylog.protocol.far_fetch``).
+Leaders in other zones are asked for read plans instead of records (``raylog.protocol.internal.reads``).
 """
 
 import asyncio
@@ -20,7 +20,6 @@ from raylog.model.features import ZONE_PATHS_SINCE
 from raylog.model.ids import LeaderId
 from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.logs import fields
-from raylog.protocol.far_fetch import FAR_FETCH_IDS, FarFetch
 from raylog.protocol.fetch_codec import (
     TOPIC_IDS_SINCE,
     FetchCodec,
@@ -30,12 +29,14 @@ from raylog.protocol.fetch_codec import (
     fetch_codec,
 )
 from raylog.protocol.gather import RecordsParts
+from raylog.protocol.internal.reads import FAR_FETCH_IDS, FarFetch
+from raylog.protocol.internal.versions import FETCH_BY_ID, FETCH_BY_NAME
 from raylog.storage.read_plan import ReadPlan, decode_read_plan, is_read_plan
 
 _RESPONSE_GRACE_S: Final = 30.0
 """How long a leader may take to respond, in addition to the request's ``max_wait``."""
-_BY_NAME: Final = fetch_codec(12)
-_BY_ID: Final = fetch_codec(17)
+_BY_NAME: Final = fetch_codec(FETCH_BY_NAME)
+_BY_ID: Final = fetch_codec(FETCH_BY_ID)
 
 
 def leader_codec(context: FetchContext) -> FetchCodec:

@@ -19,7 +19,7 @@ from typing import Final
 from raylog.gateway.fetch.answers import PlannedResponse
 from raylog.gateway.fetch.subscribed import Subscribed
 from raylog.model.runtime.clock import Clock
-from raylog.protocol.far_fetch import is_tail_key
+from raylog.protocol.internal.reads import is_tail_key
 
 _PLANS_MAX: Final = 4096
 """The maximum number of cached plans across all connections. The oldest is evicted first."""

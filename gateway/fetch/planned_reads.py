@@ -28,9 +28,9 @@ from raylog.model.errors import CorruptError, NotFoundError, RetryError
 from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.tasks import discard_result, gather
 from raylog.protocol.batch import HEADER_BYTES, BatchHeader, headers, read_bare_header
-from raylog.protocol.far_fetch import is_tail_key
 from raylog.protocol.fetch_codec import PartitionKey
 from raylog.protocol.gather import FileRange, Part, RecordsParts
+from raylog.protocol.internal.reads import is_tail_key
 from raylog.storage.block_cache import BlockCache
 from raylog.storage.read_plan import ObjectRange, ReadPlan
 

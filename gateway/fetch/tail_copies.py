@@ -19,7 +19,7 @@ from operator import attrgetter
 from typing import Final, NamedTuple
 
 from raylog.protocol.batch import headers
-from raylog.protocol.far_fetch import TailKey
+from raylog.protocol.internal.reads import TailKey
 
 _PIECE_BYTES: Final = 1024
 """The memory overhead of one cache entry, in addition to its batches."""

@@ -18,7 +18,6 @@ import struct
 from collections.abc import Coroutine, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from itertools import groupby
 from typing import Any, Final, TypeVar
 from uuid import UUID
 
@@ -33,14 +32,12 @@ from raylog.model.ids import LeaderId, TopicId
 from raylog.model.limits import MIB
 from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.tasks import discard_result
-from raylog.protocol.far_fetch import FarFetch, TailKey
-from raylog.protocol.kafka.records import FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData
-from raylog.protocol.values import i32, i64, ms
+from raylog.protocol.internal.reads import FarFetch, TailKey, TailRead, tail_request
+from raylog.protocol.internal.versions import FETCH_BY_ID
+from raylog.protocol.kafka.records import FetchResponse, PartitionData
 from raylog.protocol.wire import read_response
 from raylog.storage.read_plan import ObjectRange, is_read_plan
 
-_VERSION: Final = 17
-"""The version of the Fetch requests sent to leaders."""
 _REQUEST_BYTES_MAX: Final = 8 * MIB
 """The maximum size of the batches in one request, unless a single range is larger."""
 _OWNER_WAIT_S: Final = 1.0
@@ -162,15 +159,7 @@ class ZoneTail:
 
         The responses are in the same order as ``pieces``, even if several ranges belong to the same partition.
         """
-        request = FetchRequest(
-            max_wait=ms(0),
-            min_bytes=i32(0),
-            topics=tuple(
-                FetchTopic(topic_id=topic_id, partitions=tuple(map(_partition_for, own)))
-                for topic_id, own in groupby(pieces, lambda piece: piece.key.topic_id)
-            ),
-            forgotten_topics_data=(),
-        )
+        request = tail_request([TailRead(one.key, one.first_offset, one.last_offset, one.bytes_max) for one in pieces])
         router, leader_id = self._leaders.router, pieces[0].key.leader_id
         router.raise_if_stuck(leader_id, Lane.FETCH)
         frame = await router.send_entity(
@@ -179,20 +168,10 @@ class ZoneTail:
             client_id=FarFetch.BATCHES,
             timeout_s=router.straggler_s_max,
             lane=Lane.FETCH,
-            version=_VERSION,
+            version=FETCH_BY_ID,
         )
-        response: FetchResponse = read_response(request.__api_key__, _VERSION, frame)
+        response: FetchResponse = read_response(request.__api_key__, FETCH_BY_ID, frame)
         return [partition for topic in response.responses for partition in topic.partitions]
-
-
-def _partition_for(piece: Piece) -> FetchPartition:
-    return FetchPartition(
-        partition=i32(piece.key.partition),
-        current_leader_epoch=i32(piece.key.leader_epoch),
-        fetch_offset=i64(piece.first_offset),
-        log_start_offset=i64(piece.last_offset + 1),
-        partition_max_bytes=i32(piece.bytes_max),
-    )
 
 
 def _batches_in(response: PartitionData) -> memoryview | None:

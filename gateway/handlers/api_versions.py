@@ -9,25 +9,27 @@
   enables consumer groups (KIP-848), ``share.version`` 2 share groups with dead-letter topics (KIP-932, KIP-1191), and
   ``streams.version`` 1 Kafka Streams groups (KIP-1071). ``transaction.version`` 2 bumps the producer epoch with each
   transaction (KIP-890). ``metadata.version`` is Kafka 4.4's, which tells tools what the cluster supports.
-- Group protocols that an upgrade introduces are hidden until the upgrade is finished (``raylog.model.features``).
+- APIs and versions that earlier leaders lack are hidden until the upgrade is finished
+  (``raylog.protocol.internal.versions``).
 - A client that has reached a different cluster or broker than it expects gets REBOOTSTRAP_REQUIRED. Brokers that share
   an address count as the same broker, and on a load-balanced listener every gateway represents its single broker.
 """
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
 from functools import lru_cache
 from typing import Final, cast
 
 from kio.schema.errors import ErrorCode
 
-from raylog.coordination.internal import NEWER_GROUPS
 from raylog.gateway.context import RequestContext
 from raylog.gateway.registry import Api, handles, registered_apis
 from raylog.model.features import GROUPS_SINCE
 from raylog.model.ids import BROKER_ID_NONE, own_broker_id
 from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.frame_memory import SIZE_BYTES
+from raylog.protocol.internal.versions import is_enabled
 from raylog.protocol.kafka.connections import (
     ApiVersion,
     ApiVersionsRequest,
@@ -71,19 +73,25 @@ def api_versions(context: RequestContext, request: ApiVersionsRequest) -> ApiVer
         return _response(ErrorCode.invalid_request, ())
     if request.cluster_id is not None and not _is_intended_broker(context, request):
         return _response(ErrorCode.rebootstrap_required, ())
-    return _served(version, has_newer_groups=context.table.metadata_version >= GROUPS_SINCE)
+    return _served(version, context.table.metadata_version)
 
 
 @lru_cache
-def _served(version: int, *, has_newer_groups: bool) -> Buffer:
+def _served(version: int, metadata_version: int) -> Buffer:
     """Return the encoded ApiVersions response, which is the same for every client.
 
     It is cached because every connection starts with ApiVersions, and encoding would dominate the cost of connecting.
     """
-    hidden = frozenset() if has_newer_groups else NEWER_GROUPS
-    apis = [api for api in registered_apis().values() if api.key not in hidden]
-    response = _response(ErrorCode.none, apis, has_newer_groups=has_newer_groups)
+    apis = _enabled_apis(metadata_version)
+    response = _response(ErrorCode.none, apis, has_newer_groups=metadata_version >= GROUPS_SINCE)
     return b"".join(cast(list[Buffer], encode_response(0, response, version)))[SIZE_BYTES:]
+
+
+def _enabled_apis(metadata_version: int) -> Iterator[Api]:
+    for api in registered_apis().values():
+        versions = range(api.min_version, api.max_version + 1)
+        if enabled := [version for version in versions if is_enabled(api.key, version, metadata_version)]:
+            yield replace(api, max_version=enabled[-1])
 
 
 def _is_intended_broker(context: RequestContext, request: ApiVersionsRequest) -> bool:

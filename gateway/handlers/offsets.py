@@ -11,7 +11,6 @@ from typing import Any, Final, TypeVar
 
 from kio.schema.errors import ErrorCode
 
-from raylog.coordination.internal import qualified, unqualified
 from raylog.gateway.context import RequestContext
 from raylog.gateway.handlers.common.coordinator_requests import ask_each, ask_in_order, ask_or_error
 from raylog.gateway.handlers.list_offsets import log_offsets
@@ -20,6 +19,7 @@ from raylog.gateway.leaders.router import regrouped
 from raylog.gateway.registry import handles
 from raylog.model.acls import Operation, Resource
 from raylog.partition.list_offsets import LATEST
+from raylog.protocol.internal.coordination import qualified, unqualified
 from raylog.protocol.kafka.offsets import (
     OffsetCommitRequest,
     OffsetCommitResponse,

@@ -11,7 +11,7 @@ from kio.schema.errors import ErrorCode
 from kio.static.protocol import Payload
 
 from raylog.coordination.effects import Place, by_topic
-from raylog.coordination.internal import group_partition, start_time_for_client
+from raylog.coordination.internal import group_partition
 from raylog.coordination.marker_requests import marker_codes, marker_of, markers_request
 from raylog.coordination.transactions.responses import added
 from raylog.coordination.transactions.state import LAST_EPOCH, NO_EPOCH, NO_PRODUCER
@@ -36,6 +36,7 @@ from raylog.model.links import LINK
 from raylog.model.routing import GroupsTopic, TopicRoute, TransactionsTopic
 from raylog.model.runtime.tasks import gather
 from raylog.model.text.patterns import compiled
+from raylog.protocol.internal.coordination import start_time_for_client
 from raylog.protocol.kafka.transactions import (
     AddOffsetsToTxnRequest,
     AddOffsetsToTxnResponse,

@@ -13,9 +13,10 @@ from collections.abc import Sized
 from functools import partial
 from typing import Final
 
-from raylog.gateway.leaders.leader_channel import LeaderChannel, encode_ping
+from raylog.gateway.leaders.leader_channel import LeaderChannel
 from raylog.model.errors import RetryError
 from raylog.model.runtime.buffers import Buffer
+from raylog.protocol.internal.connection import encode_ping
 from raylog.protocol.turns import Turns
 
 WINDOW_BATCHES: Final = 128

@@ -17,7 +17,6 @@ from functools import partial
 from typing import Final
 
 from kio.schema.errors import ErrorCode
-from kio.schema.offset_for_leader_epoch.v4.request import OffsetForLeaderEpochRequest
 
 from raylog.gateway.leaders.budget import Budget
 from raylog.gateway.presence import LateCheck
@@ -29,24 +28,26 @@ from raylog.model.runtime.tasks import discard_result
 from raylog.model.runtime.unexpected import report
 from raylog.partition.produce_order import NO_CHAIN, Chain
 from raylog.protocol.frame_compression import is_compressed
-from raylog.protocol.frame_memory import GREETING_ID, FrameMemory, encode_offer, hang_up
-from raylog.protocol.internal import (
+from raylog.protocol.frame_memory import FrameMemory, encode_offer, hang_up
+from raylog.protocol.internal.connection import (
     CHAIN_MAX,
     CORRELATION_ID_MASK,
     ERROR_BIT,
     FAILURE_FRAME_BYTES,
     FIRST_CORRELATION_ID,
     FRAME_BYTES_MAX,
+    GREETING_ID,
     OFFER_BIT,
     Origin,
     RequestFailedError,
     decode_failure,
     encode_chain,
     encode_origin,
+    encode_ping,
 )
 from raylog.protocol.relay.connection import RelayingProtocol
 from raylog.protocol.turns import Turns
-from raylog.protocol.wire import encode_request, response_correlation_id
+from raylog.protocol.wire import response_correlation_id
 
 _NEVER: Final = float("inf")
 _LATE: Final = "The client no longer waits for the request."
@@ -68,11 +69,6 @@ class Lane(StrEnum):
 
 Encode = Callable[[int], list[Buffer]]
 """Encodes a request with the given correlation id."""
-
-
-def encode_ping(correlation_id: int) -> list[Buffer]:
-    """Encode an empty request, to which every leader responds immediately."""
-    return encode_request(OffsetForLeaderEpochRequest(topics=()), correlation_id=correlation_id, client_id="")
 
 
 class _InFlight:

@@ -27,7 +27,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from raylog.gateway.leaders.budget import Budget
-from raylog.gateway.leaders.leader_channel import Encode, Lane, LeaderChannel, encode_ping
+from raylog.gateway.leaders.leader_channel import Encode, Lane, LeaderChannel
 from raylog.gateway.leaders.routing import RouteFollower
 from raylog.gateway.leaders.zone_traffic import Link, ZoneTraffic, node_zone
 from raylog.model.errors import RetryError, StaleRouteError
@@ -42,7 +42,7 @@ from raylog.model.runtime.logs import RoleLogger, fields
 from raylog.model.runtime.tasks import discard_result, start_background, wait_and_discard
 from raylog.protocol.frame_memory import FrameMemory
 from raylog.protocol.framing import FrameProtocol
-from raylog.protocol.internal import CHAIN_MAX, Origin
+from raylog.protocol.internal.connection import CHAIN_MAX, Origin, encode_ping
 from raylog.protocol.relay.relay import Relay
 from raylog.protocol.turns import SHARED_TURN_S, TurnQueue, Turns
 

@@ -11,7 +11,6 @@ from kio.schema.errors import ErrorCode
 from kio.static.protocol import Payload
 
 from raylog.coordination.effects import Place
-from raylog.coordination.internal import ClientContext
 from raylog.gateway.leaders.leader_channels import Connect
 from raylog.gateway.leaders.leaders import Leaders
 from raylog.model.admin import ControllerClient
@@ -22,6 +21,8 @@ from raylog.model.route_changes import RouteChanges
 from raylog.model.routing import RoutingTable, TransactionsTopic
 from raylog.model.runtime.clock import Clock, Random
 from raylog.model.runtime.logs import RoleLogger
+from raylog.protocol.internal.coordination import ClientContext
+from raylog.protocol.internal.versions import own_version
 from raylog.protocol.wire import decode_response
 
 _FIRST_ROUTES_S_MAX: Final = 10.0
@@ -69,11 +70,10 @@ class LeaderPeers:
         return found
 
     async def ask(self, leader_id: LeaderId, request: Payload, *, timeout_s: float, client_id: str = "") -> Any:
-        schema = type(request)
         frame = await self._router.send_entity(
             leader_id, request, client_id=client_id, timeout_s=timeout_s, may_repeat=True
         )
-        return decode_response(schema.__api_key__, schema.__version__, frame)[1]
+        return decode_response(request.__api_key__, own_version(request), frame)[1]
 
     async def ask_coordinator(
         self, transactional_id: str, request: Payload, *, timeout_s: float, client_id: str = ""
@@ -82,11 +82,10 @@ class LeaderPeers:
         error, leader_id = self._router.coordinator_leader(transactional_id, TransactionsTopic)
         if error is not ErrorCode.none:
             raise RetryError(f"The coordinator of the transactional id '{transactional_id}' is unavailable.")
-        schema = type(request)
         client = ClientContext(
             client_id=client_id,
             host="",
-            api_version=schema.__version__,
+            api_version=own_version(request),
             partition_count=len(self._routes.table.topics[TransactionsTopic].partitions),
         )
         return await self.ask(leader_id, request, timeout_s=timeout_s, client_id=client.packed())

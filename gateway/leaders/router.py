@@ -42,7 +42,8 @@ from raylog.model.routing import BrokerEndpoint, GroupsTopic, TopicRoute
 from raylog.model.runtime.buffers import Buffer
 from raylog.model.settings.broker_config import BrokerConfig
 from raylog.model.settings.topic_config import TopicConfig
-from raylog.protocol.internal import RequestFailedError
+from raylog.protocol.internal.connection import RequestFailedError
+from raylog.protocol.internal.versions import own_version
 from raylog.protocol.topic_produce import PRODUCE
 from raylog.protocol.wire import RequestHead, encode_request, read_response, with_client_id
 
@@ -196,10 +197,10 @@ class Router:
     ) -> Any:
         """Send a request to one leader and return the decoded response.
 
-        The API ``version`` defaults to that of the request's class. Raises StaleRouteError if the leader is gone, and
-        RetryError on timeout.
+        The API ``version`` defaults to ``own_version``. Raises StaleRouteError if the leader is gone, and RetryError on
+        timeout.
         """
-        version = request.__version__ if version is None else version
+        version = own_version(request) if version is None else version
         frame = await self.send_entity(
             leader_id, request, client_id=client_id, timeout_s=timeout_s, version=version, late_check=late_check
         )
@@ -220,8 +221,9 @@ class Router:
         """Encode and send a request to a leader immediately, and return a future of the undecoded response frame.
 
         ``lane`` selects one of the connections to the leader, and by default depends on the API. ``version`` defaults
-        to that of the request's class.
+        to ``own_version``.
         """
+        version = own_version(request) if version is None else version
         if lane is None:
             lane = Lane.PRODUCE if request.__api_key__ == PRODUCE else Lane.OTHER
         channel = self._channels.channel(leader_id, lane)

@@ -42,7 +42,7 @@ from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.clock import Clock
 from raylog.partition.produce_order import EARLIER_BATCH_FAILED, Chain, SendOrder, Turn, is_retried
 from raylog.protocol.batch import BatchHeader
-from raylog.protocol.internal import ERROR_BIT, RequestFailedError
+from raylog.protocol.internal.connection import ERROR_BIT, RequestFailedError
 from raylog.protocol.kafka.records import PartitionProduceResponse
 
 _SENDS_MAX: Final = 5

@@ -18,7 +18,7 @@ from raylog.model.limits import GatewayLimits
 from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.clock import Clock
 from raylog.protocol.framing import FrameProtocol
-from raylog.protocol.internal import FRAME_BYTES_MAX
+from raylog.protocol.internal.connection import FRAME_BYTES_MAX
 
 _SILENT_CHECKS_MAX: Final = 4
 """A peer counts as hung after this many consecutive checks without data from it. Counting checks instead of seconds

@@ -8,14 +8,13 @@ from raylog.gateway.leaders.leaders import Leaders
 from raylog.gateway.leaders.zone_traffic import node_zone
 from raylog.model.errors import RetryError, StaleRouteError
 from raylog.model.features import PARTNERS_SINCE
-from raylog.protocol.far_fetch import FarFetch
-from raylog.protocol.kafka.records import FetchPartition, FetchRequest, FetchResponse, FetchTopic
-from raylog.protocol.values import i32, i64, ms
+from raylog.protocol.internal.reads import FarFetch, SlotRead, slot_request
+from raylog.protocol.internal.versions import FETCH_BY_ID
+from raylog.protocol.kafka.records import FetchResponse
 from raylog.protocol.wire import read_response
 from raylog.storage.extent_cache import Extent
 from raylog.storage.keys import object_name
 
-_VERSION: Final = 17
 _TIMEOUT_S: Final = 0.5
 """Short enough to read the bucket instead before another gateway's request for the slot times out."""
 
@@ -33,18 +32,16 @@ async def read_from_leader(leaders: Leaders, extent: Extent) -> bytes | None:
         or node_zone(routes, leader.node_id) != zone
     ):
         return None
-    wanted = FetchPartition(
-        partition=i32(0),
-        fetch_offset=i64(name.number),
-        log_start_offset=i64(extent.start),
-        partition_max_bytes=i32(extent.length),
-    )
-    topic = FetchTopic(topic_id=None, partitions=(wanted,))
-    request = FetchRequest(max_wait=ms(0), min_bytes=i32(0), topics=(topic,), forgotten_topics_data=())
+    request = slot_request(SlotRead(name.number, extent.start, extent.length))
     try:
         leaders.router.raise_if_stuck(leader.leader_id, Lane.FETCH)
         frame = await leaders.router.send_entity(
-            leader.leader_id, request, client_id=FarFetch.SLOT, timeout_s=_TIMEOUT_S, lane=Lane.FETCH, version=_VERSION
+            leader.leader_id,
+            request,
+            client_id=FarFetch.SLOT,
+            timeout_s=_TIMEOUT_S,
+            lane=Lane.FETCH,
+            version=FETCH_BY_ID,
         )
     except StaleRouteError:
         return None
@@ -52,6 +49,6 @@ async def read_from_leader(leaders: Leaders, extent: Extent) -> bytes | None:
         # Each wait holds cache memory, for which the fresh objects of other leaders queue.
         leaders.router.check_liveness(leader.leader_id, Lane.FETCH)
         return None
-    response: FetchResponse = read_response(request.__api_key__, _VERSION, frame)
+    response: FetchResponse = read_response(request.__api_key__, FETCH_BY_ID, frame)
     records = response.responses[0].partitions[0].records
     return bytes(records) if records else None

@@ -18,7 +18,7 @@ from raylog.model.runtime.logs import RoleLogger
 from raylog.model.runtime.tasks import wait_and_discard
 from raylog.model.runtime.unexpected import report
 from raylog.protocol.framing import FrameProtocol
-from raylog.protocol.internal import FRAME_BYTES_MAX
+from raylog.protocol.internal.connection import FRAME_BYTES_MAX
 from raylog.protocol.node_listener import NodeListener, OtherNodes
 
 Handler = Callable[[memoryview], Sequence[Buffer] | Awaitable[Sequence[Buffer]]]

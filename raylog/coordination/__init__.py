@@ -8,7 +8,7 @@ The other modules support them:
 - State: ``group``, ``live_groups``, ``offsets`` and ``homes``.
 - Persistence: ``records`` and ``state_log``.
 - Request handling: ``commits``, ``descriptions`` and ``refusals``.
-- Wire formats: ``internal``, ``consumer_protocol`` and ``marker_requests``.
+- Requests and wire formats: ``internal``, ``consumer_protocol`` and ``marker_requests``.
 - The interface to the leader process: ``messages``, ``effects``, ``known_cluster`` and ``settings``.
 - Consumer lag: ``lags``.
 """

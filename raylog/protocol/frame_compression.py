@@ -53,7 +53,7 @@ def is_compressed(frame: Buffer) -> bool:
 @mypyc_attr(allow_interpreted_subclasses=True)
 class CompressingProtocol(FrameProtocol):
     """A connection between a gateway and a leader that can carry compressed frames, once both sides have agreed to
-    (``raylog.protocol.internal``).
+    (``raylog.protocol.internal.connection``).
 
     While ``accepts_compressed`` is set, a subclass must pass each compressed frame that it receives to ``decompress``.
     That method calls ``frame_received`` for each of the frames inside.

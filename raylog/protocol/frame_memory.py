@@ -27,12 +27,10 @@ from raylog.model.errors import InvalidError
 from raylog.model.runtime import system
 from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.frame_references import Span, decode_reference, encode_reference
-from raylog.protocol.internal import ERROR_BIT
+from raylog.protocol.internal.connection import ERROR_BIT
 
 SIZE_BYTES: Final = 4
 """The length of the size prefix before each frame."""
-GREETING_ID: Final = -1
-"""The correlation id of the unsolicited frame by which a leader tells a gateway that it supports shared memory."""
 _OFFER: Final = -2
 _REFERENCE: Final = -1
 """``_OFFER`` and ``_REFERENCE`` are sent in place of an API key."""
@@ -43,8 +41,6 @@ _OFFER_HEAD = struct.Struct(">ihi")  # size, key, correlation id; then the memor
 _REFERENCE_HEAD = struct.Struct(">ihi")  # size, key, size of the frame with its prefix; then its parts
 BLOCK_BYTES: Final = 5 << 18
 """The block size, which fits a 1 MiB batch (the usual maximum of producers) and the rest of its request."""
-
-GREETING: Final = _RESPONSE.pack(_I32.size, GREETING_ID)
 
 
 def claim(size_bytes: int) -> memoryview:

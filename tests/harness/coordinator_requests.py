@@ -7,7 +7,8 @@ from uuid import UUID
 from kio.schema.errors import ErrorCode
 
 from raylog.coordination.consumer.heartbeat import partitions_in
-from raylog.coordination.internal import ClientContext, ClientRequest
+from raylog.coordination.internal import ClientRequest
+from raylog.protocol.internal.coordination import ClientContext
 from raylog.protocol.kafka.consumer_groups import (
     ConsumerGroupDescribeRequest,
     ConsumerGroupHeartbeatRequest,

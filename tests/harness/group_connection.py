@@ -8,7 +8,7 @@ from typing import Any
 
 from kio.schema.errors import ErrorCode
 
-from raylog.coordination.internal import Api
+from raylog.protocol.internal.versions import Api
 from raylog.protocol.messages import make, request_types
 from raylog.protocol.values import ms
 from raylog.protocol.wire import decode_response, encode_request

@@ -6,9 +6,8 @@ from typing import Any
 
 from kio.schema.errors import ErrorCode
 
-from raylog.coordination import internal
-from raylog.coordination.internal import Api
 from raylog.protocol.batch import headers
+from raylog.protocol.internal.versions import SHARE_ACKNOWLEDGE, Api
 from raylog.protocol.messages import request_types
 from raylog.protocol.records import decode_records
 from raylog.protocol.values import ms
@@ -52,7 +51,7 @@ class ShareMember:
 
     def _topics(self, name: str, partitions: Sequence[int], acknowledged: Sequence[tuple]) -> tuple[Any, ...]:
         """Build a request's topics. Each item of ``acknowledged`` is (partition, first offset, last offset, *types)."""
-        key = Api.SHARE_FETCH if name == "Fetch" else internal.SHARE_ACKNOWLEDGE
+        key = Api.SHARE_FETCH if name == "Fetch" else SHARE_ACKNOWLEDGE
         types = request_types(key, self.version)
         parts = []
         for number in sorted({*partitions, *(one[0] for one in acknowledged)}):
@@ -109,7 +108,7 @@ class ShareMember:
             "topics": self._topics("Acknowledge", (), acknowledged),
             "is_renew_ack": any(RENEW in one[3:] for one in acknowledged),
         }
-        answer = self.connection.ask(internal.SHARE_ACKNOWLEDGE, self.version, "ShareAcknowledge", **values)
+        answer = self.connection.ask(SHARE_ACKNOWLEDGE, self.version, "ShareAcknowledge", **values)
         if answer.error_code is ErrorCode.none:
             self.epoch = epoch + 1
         return answer

@@ -5,7 +5,7 @@ from typing import Any
 
 from kio.schema.errors import ErrorCode
 
-from raylog.coordination.internal import Api
+from raylog.protocol.internal.versions import Api
 from raylog.protocol.values import ms
 from tests.harness.group_connection import ON_ITS_WAY, Connection
 from tests.harness.load import until

@@ -264,7 +264,7 @@ async def test_leaders_may_be_rolled_back_and_upgraded_under_a_consumer(world, m
     consumer, serve = await world.consumer(has_session), Fetcher.serve
 
     def ignoring_sessions(fetcher, call):
-        call.request.session_epoch = -1
+        call.request.body.session_epoch = -1
         serve(fetcher, call)
 
     monkeypatch.setattr(leader_feed, "_SUBSCRIBE_AGAIN_S", 5.0)

@@ -22,7 +22,7 @@ from raylog.leader.read.fetch import Fetcher
 from raylog.model.crossings import Cause
 from raylog.model.limits import Limits
 from raylog.protocol.batch import headers
-from raylog.protocol.far_fetch import INLINE_BYTES_MAX, FarFetch
+from raylog.protocol.internal.reads import INLINE_BYTES_MAX, FarFetch
 from raylog.protocol.records import decode_records
 from raylog.protocol.values import ms
 from tests.harness.cluster import PATIENCE_S, running
@@ -88,8 +88,8 @@ def far_requests(monkeypatch):
     serve = Fetcher.serve
 
     def counting(self, call):
-        if call.head.client_id == FarFetch.BOUNDS:
-            counts["polls" if call.request.max_wait_ms else "direct"] += 1
+        if call.request.wants_bounds:
+            counts["polls" if call.request.body.max_wait_ms else "direct"] += 1
         serve(self, call)
 
     monkeypatch.setattr(Fetcher, "serve", counting)

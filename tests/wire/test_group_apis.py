@@ -8,7 +8,7 @@ import pytest
 from confluent_kafka.admin import AdminClient
 from kio.schema.errors import ErrorCode
 
-from raylog.coordination.internal import Api
+from raylog.protocol.internal.versions import Api
 from raylog.protocol.records import Record, encode_batch
 from raylog.protocol.values import ms, ms64
 from tests.harness.group_connection import ON_ITS_WAY, RANGE_METADATA, Connection, Topic, await_coordinators

@@ -14,13 +14,13 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from kio.schema.errors import ErrorCode
 from kio.schema.produce.v13.request import ProduceRequest
 
-from raylog.coordination.internal import Api
 from raylog.gateway.fetch.share_sessions import ShareSessions
 from raylog.gateway.leaders.peers import LeaderPeers
 from raylog.leader.coordinators import dead_letters
 from raylog.leader.coordinators.dead_letters import DeadLetters
 from raylog.model.errors import InvalidError, RetryError
 from raylog.protocol.dead_letters import DeadLetter, read_letter
+from raylog.protocol.internal.versions import Api
 from raylog.protocol.messages import request_types
 from raylog.protocol.records import Record
 from raylog.protocol.values import ms

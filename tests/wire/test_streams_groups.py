@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 from kio.schema.errors import ErrorCode
 
-from raylog.coordination.internal import Api, group_partition
+from raylog.coordination.internal import group_partition
+from raylog.protocol.internal.versions import Api
 from raylog.protocol.schemas.streams_group_topology_description_update_v0 import (
     TopologyDescription,
     TopologyDescriptionNode,

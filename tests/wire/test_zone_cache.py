@@ -16,7 +16,7 @@ from raylog.gateway.fetch import leader_requests
 from raylog.gateway.zone_cache.frames import Kind
 from raylog.model.limits import LeaderLimits, Limits
 from raylog.model.security import ListenerSecurity
-from raylog.protocol.far_fetch import FarFetch
+from raylog.protocol.internal.reads import FarFetch
 from raylog.storage.extent_cache import ExtentCache
 from raylog.storage.keys import ObjectKind, object_name
 from tests.harness.cluster import InProcessCluster, running

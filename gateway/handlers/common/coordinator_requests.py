@@ -1,6 +1,6 @@
 """Sends requests to group and transaction coordinators.
 
-Coordinators use one fixed version of each API (``raylog.coordination.internal``), whatever the client's version.
+Coordinators use one fixed version of each API (``raylog.protocol.internal.versions``), whatever the client's version.
 
 Rules:
 
@@ -19,7 +19,7 @@ from typing import Any, Final, Protocol, TypeVar
 from kio.schema.errors import ErrorCode
 from kio.static.protocol import Payload
 
-from raylog.coordination.internal import INTERNAL_VERSIONS, ClientContext, group_partition
+from raylog.coordination.internal import group_partition
 from raylog.gateway.context import RequestContext
 from raylog.gateway.leaders.router import ask_together
 from raylog.gateway.registry import Response
@@ -28,7 +28,9 @@ from raylog.model.ids import LeaderId
 from raylog.model.routing import GroupsTopic
 from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.tasks import discard_result
-from raylog.protocol.internal import RequestFailedError
+from raylog.protocol.internal.connection import RequestFailedError
+from raylog.protocol.internal.coordination import ClientContext
+from raylog.protocol.internal.versions import INTERNAL_VERSIONS
 from raylog.protocol.refusals import refused
 from raylog.protocol.wire import is_plain_success, read_response
 

@@ -20,7 +20,7 @@ from raylog.coordination.consumer.reconciliation import (
     take_over,
 )
 from raylog.coordination.effects import CreateTopics, EffectCollector
-from raylog.coordination.internal import ClientContext, ClientRequest
+from raylog.coordination.internal import ClientRequest
 from raylog.coordination.messages import JOINING, LEAVING, LEAVING_TEMPORARILY, Refused
 from raylog.coordination.records import Part
 from raylog.coordination.settings import GroupSettings
@@ -38,6 +38,7 @@ from raylog.coordination.streams.topology import Status, StatusCode
 from raylog.model.admin import NewTopic
 from raylog.model.errors import InvalidError
 from raylog.model.settings import group_config
+from raylog.protocol.internal.coordination import ClientContext
 from raylog.protocol.kafka.streams_groups import StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse
 from raylog.protocol.layouts import is_writable
 from raylog.protocol.refusals import refused

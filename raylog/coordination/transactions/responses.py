@@ -7,8 +7,8 @@ from typing import Any, Final, Protocol
 from kio.schema.errors import ErrorCode
 
 from raylog.coordination.effects import Place, by_topic
-from raylog.coordination.internal import begun_at
 from raylog.coordination.transactions.state import NO_EPOCH, NO_PRODUCER, Status, TimedOut, Transaction
+from raylog.protocol.internal.coordination import begun_at
 from raylog.protocol.kafka.transactions import (
     AddPartitionsToTxnPartitionResult,
     AddPartitionsToTxnRequest,

@@ -8,11 +8,12 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping
 from typing import Any, Generic
 
-from raylog.coordination.internal import ClientContext, group_partition
+from raylog.coordination.internal import group_partition
 from raylog.leader.coordinators.runtime import C, CoordinatorContext, CoordinatorRuntime, MakeEvent, S
 from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions
 from raylog.leader.tasks import Tasks
 from raylog.model.errors import RetryError, StaleRouteError
+from raylog.protocol.internal.coordination import ClientContext
 
 
 class TopicCoordinators(ABC, Generic[S, C]):

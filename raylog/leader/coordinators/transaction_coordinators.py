@@ -9,7 +9,7 @@ from typing import Any, Final
 from kio.schema.errors import ErrorCode
 
 from raylog.coordination.effects import AppendMarkers, Effect, EndInSource, Place, WriteMarkers
-from raylog.coordination.internal import LEADER, ClientContext, ClientRequest, group_partition
+from raylog.coordination.internal import LEADER, ClientRequest, group_partition
 from raylog.coordination.marker_requests import describe_producers, marker_codes, markers_request
 from raylog.coordination.settings import TransactionSettings
 from raylog.coordination.transactions.coordinator import (
@@ -31,6 +31,7 @@ from raylog.model.links import LINK
 from raylog.model.routing import TransactionsTopic
 from raylog.model.runtime.logs import fields
 from raylog.model.runtime.tasks import gather
+from raylog.protocol.internal.coordination import ClientContext
 from raylog.protocol.markers import EndMarker
 from raylog.source.transactions import SourceTransactions
 

@@ -14,8 +14,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 from kio.schema.errors import ErrorCode
 from kio.static.protocol import Payload
 
-from raylog.coordination import internal
-from raylog.coordination.internal import Api, ClientContext, ClientRequest
+from raylog.coordination.internal import ClientRequest
 from raylog.coordination.refusals import refusal
 from raylog.coordination.transactions import responses as transactions
 from raylog.leader.context import LeaderContext
@@ -23,6 +22,7 @@ from raylog.leader.requests.call import Call
 from raylog.leader.requests.registry import Handler, handles
 from raylog.model.errors import RetryError, StaleRouteError
 from raylog.protocol.error_codes import error_codes
+from raylog.protocol.internal.versions import INTERNAL_VERSIONS, Api
 from raylog.protocol.kafka.groups import ListGroupsResponse
 from raylog.protocol.kafka.streams_groups import StreamsGroupHeartbeatResponse
 from raylog.protocol.kafka.transactions import ListTransactionsResponse
@@ -74,17 +74,11 @@ def handles_internal(*api_keys: int) -> Callable[[_H], _H]:
 
     def register(handler: _H) -> _H:
         for key in api_keys:
-            version = internal.INTERNAL_VERSIONS[key]
+            version = INTERNAL_VERSIONS[key]
             handles(key, version, version)(handler)
         return handler
 
     return register
-
-
-def client_of(call: Call) -> ClientContext:
-    """Return the client details that the gateway attached. Raises InvalidError, which fails the request, if there
-    are none."""
-    return ClientContext.unpacked(call.head.client_id)
 
 
 def code_of(error: StaleRouteError | RetryError) -> ErrorCode:
@@ -108,7 +102,7 @@ def code_of(error: StaleRouteError | RetryError) -> ErrorCode:
     Api.SYNC_GROUP,
 )
 async def ask_coordinator(leader: LeaderContext, call: Call) -> Payload:
-    request = call.request
+    request = call.request.body
     return await _response(leader, call, request, _ask(leader, call, _name_of(call, request), request))
 
 
@@ -117,13 +111,13 @@ async def ask_for_tasks(leader: LeaderContext, call: Call) -> Payload:
     response = await ask_coordinator(leader, call)
     assert isinstance(response, StreamsGroupHeartbeatResponse)
     # Version 0 has no value to indicate that the coordinator assigns no warm-up tasks.
-    return replace(response, acceptable_recovery_lag=i64(0)) if client_of(call).api_version < 1 else response
+    return replace(response, acceptable_recovery_lag=i64(0)) if call.request.client.api_version < 1 else response
 
 
 @handles_internal(*_BATCHED_APIS.keys() - {Api.OFFSET_FETCH, Api.ADD_PARTITIONS_TO_TXN, Api.DESCRIBE_TRANSACTIONS})
 async def ask_coordinators(leader: LeaderContext, call: Call) -> Payload:
     """Split a request by group or transactional id, send each part to its coordinator, and merge the responses."""
-    request, lists = call.request, _BATCHED_APIS[call.head.api_key]
+    request, lists = call.request.body, _BATCHED_APIS[call.head.api_key]
     parts = [(each, replace(request, **{lists.asked: (each,)})) for each in getattr(request, lists.asked)]
     asked = [_ask(leader, call, _name_of(call, each), part) for each, part in parts]
     responses = [await _response(leader, call, part, one) for (_, part), one in zip(parts, asked, strict=True)]
@@ -145,7 +139,7 @@ def _name_of(call: Call, asked: Any) -> str:
 async def list_groups(leader: LeaderContext, call: Call) -> ListGroupsResponse:
     """List the groups of all coordinators in this leader, including the groups whose requests it forwards to a link's
     source cluster."""
-    request, client = call.request, client_of(call)
+    request, client = call.request.body, call.request.client
     try:
         asked = leader.coordinators.groups.ask_all(
             lambda token: ClientRequest(token, client, "", request), client.expected_partitions
@@ -162,7 +156,7 @@ async def list_groups(leader: LeaderContext, call: Call) -> ListGroupsResponse:
 @handles_internal(Api.LIST_TRANSACTIONS)
 async def list_transactions(leader: LeaderContext, call: Call) -> ListTransactionsResponse:
     """List the transactional ids of all coordinators in this leader."""
-    request, client = call.request, client_of(call)
+    request, client = call.request.body, call.request.client
     try:
         asked = leader.coordinators.transactions.ask_all(
             lambda token: ClientRequest(token, client, "", request), client.expected_partitions
@@ -188,7 +182,7 @@ def _ask(leader: LeaderContext, call: Call, name: str, request: Any) -> Awaitabl
     If the coordinator is elsewhere or loading, StaleRouteError or RetryError is raised when the result is awaited, not
     by this call.
     """
-    key, client, groups = call.head.api_key, client_of(call), leader.coordinators.groups
+    key, client, groups = call.head.api_key, call.request.client, leader.coordinators.groups
     uuid = groups.new_uuid() if key in _WITH_NEW_MEMBERS and not request.member_id else ""
     ask: Callable[..., Awaitable[Any]] = leader.links.groups.ask
     if key in _TRANSACTION_APIS:

@@ -8,12 +8,12 @@ Clients' fetch sessions end at the gateway, which uses the session fields for it
 from raylog.leader.context import LeaderContext
 from raylog.leader.requests.call import Call
 from raylog.leader.requests.registry import handles
-from raylog.protocol.far_fetch import FarFetch
-
-_SLOT = FarFetch.SLOT.value
+from raylog.protocol.internal.reads import SlotRead
 
 
 @handles(1, 4, 18)
 def fetch(leader: LeaderContext, call: Call) -> None:
-    if call.head.client_id != _SLOT or not leader.read.recent_slots.try_serve(call):
+    if isinstance(call.request, SlotRead):
+        call.respond(leader.read.recent_slots.serve(call.request))
+    else:
         leader.read.fetcher.serve(call)

@@ -1,7 +1,7 @@
 """Handles OffsetCommit, TxnOffsetCommit and OffsetFetch.
 
-Between gateways and leaders, a topic's name field holds ``<topic id>:<name>`` (``raylog.coordination.internal``). These
-handlers split the two into separate fields for the coordinator, and combine them again in the response.
+Between gateways and leaders, a topic's name field holds ``<topic id>:<name>``. The listener has split the two for the
+coordinator (``raylog.protocol.internal.requests``), and these handlers combine them again in the response.
 """
 
 from collections.abc import Iterable
@@ -12,13 +12,15 @@ from kio.schema.errors import ErrorCode
 from kio.static.protocol import Payload
 
 from raylog.coordination.effects import Place
-from raylog.coordination.internal import Api, group_partition, qualified, unqualified
+from raylog.coordination.internal import group_partition
 from raylog.leader.context import LeaderContext
-from raylog.leader.handlers.coordinators import ask_coordinator, ask_coordinators, client_of, handles_internal
+from raylog.leader.handlers.coordinators import ask_coordinator, ask_coordinators, handles_internal
 from raylog.leader.requests.call import Call
 from raylog.leader.write.transaction_verifier import Writer
 from raylog.model.routing import GroupsTopic
 from raylog.protocol.gather import GatherBuffer
+from raylog.protocol.internal.coordination import qualified
+from raylog.protocol.internal.versions import Api
 from raylog.protocol.refusals import item_type, refused
 from raylog.protocol.wire import response_schema
 from raylog.protocol.writer import Written, entity_writer
@@ -32,7 +34,6 @@ _STEP_PARTITIONS: Final = 1_000
 
 @handles_internal(Api.OFFSET_COMMIT)
 async def offset_commit(leader: LeaderContext, call: Call) -> Payload:
-    call.request = _with_ids(call.request)
     return _with_names(await ask_coordinator(leader, call))  # type: ignore[no-any-return]
 
 
@@ -40,18 +41,15 @@ async def offset_commit(leader: LeaderContext, call: Call) -> Payload:
 async def txn_offset_commit(leader: LeaderContext, call: Call) -> Payload:
     """Commit a group's offsets in a transaction. First verify that the group's ``__consumer_offsets`` partition has
     been added to that transaction."""
-    call.request = _with_ids(call.request)
     error = await _verify(leader, call)
     if error is ErrorCode.none:
         return _with_names(await ask_coordinator(leader, call))  # type: ignore[no-any-return]
     leader.environment.metrics.error(call.head.api_key, error.name)
-    return _with_names(refused(call.request, error))  # type: ignore[no-any-return]
+    return _with_names(refused(call.request.body, error))  # type: ignore[no-any-return]
 
 
 @handles_internal(Api.OFFSET_FETCH)
 async def offset_fetch(leader: LeaderContext, call: Call) -> Payload:
-    groups = [each if each.topics is None else _with_ids(each) for each in call.request.groups]
-    call.request = replace(call.request, groups=tuple(groups))
     response: Any = await ask_coordinators(leader, call)
     groups = [replace(each, topics=await _encode_topics(leader, call, each.topics)) for each in response.groups]
     return replace(response, groups=tuple(groups))  # type: ignore[no-any-return]
@@ -73,18 +71,6 @@ async def _encode_topics(leader: LeaderContext, call: Call, topics: Iterable[Any
     return tuple(encoded)
 
 
-def _with_ids(asked: Any) -> Any:
-    """Return a copy of an offset request, or of one group's entry in it, with topic names and ids in separate fields.
-
-    Gateways send both packed into the name field. Raises InvalidError if that field is malformed.
-    """
-    topics = []
-    for topic in asked.topics:
-        name, topic_id = unqualified(topic.name)
-        topics.append(replace(topic, name=name, topic_id=topic_id))
-    return replace(asked, topics=tuple(topics))
-
-
 def _with_names(answered: Any) -> Any:
     return replace(answered, topics=tuple(map(_with_name, answered.topics)))
 
@@ -94,7 +80,7 @@ def _with_name(topic: Any) -> Any:
 
 
 async def _verify(leader: LeaderContext, call: Call) -> ErrorCode:
-    request, client = call.request, client_of(call)
+    request, client = call.request.body, call.request.client
     place = Place(GroupsTopic, group_partition(request.group_id, client.partition_count))
     adds = client.api_version >= _FIRST_VERSION_THAT_ADDS
     writer = Writer(request.transactional_id, request.producer_id, request.producer_epoch, adds)

@@ -9,7 +9,6 @@ from collections.abc import Collection
 from kio.schema.errors import ErrorCode
 
 from raylog.coordination.effects import Place
-from raylog.coordination.internal import Api
 from raylog.coordination.marker_requests import marker_of
 from raylog.coordination.messages import EndTransaction
 from raylog.leader.context import LeaderContext
@@ -21,6 +20,7 @@ from raylog.model.routing import GroupsTopic
 from raylog.model.runtime.tasks import gather
 from raylog.partition.outcomes import Rejected
 from raylog.partition.producer_state import ProducerSnapshot
+from raylog.protocol.internal.versions import Api
 from raylog.protocol.kafka.transactions import (
     DescribeProducersRequest,
     DescribeProducersResponse,

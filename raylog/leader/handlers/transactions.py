@@ -4,21 +4,19 @@ One version of InitProducerId is reserved for requests between leaders. It asks 
 partition or group to the producer's transaction in a link's source cluster.
 """
 
-from typing import Any
-
 from kio.schema.errors import ErrorCode
 from kio.static.protocol import Payload
 
-from raylog.coordination import internal
-from raylog.coordination.internal import Api, JoinsInSource
 from raylog.coordination.transactions.coordinator import ProducerWaited
 from raylog.coordination.transactions.responses import initialised, refusal
 from raylog.coordination.transactions.state import NO_PRODUCER
 from raylog.leader.context import LeaderContext
-from raylog.leader.handlers.coordinators import ask_coordinator, ask_coordinators, client_of, code_of, handles_internal
+from raylog.leader.handlers.coordinators import ask_coordinator, ask_coordinators, code_of, handles_internal
 from raylog.leader.requests.call import Call
 from raylog.leader.requests.registry import handles
 from raylog.model.errors import InvalidError, RetryError, StaleRouteError
+from raylog.protocol.internal.requests import SourceJoin, Verification, WaitReport
+from raylog.protocol.internal.versions import JOIN_IN_SOURCE, Api
 from raylog.protocol.kafka.transactions import (
     DescribeTransactionsRequest,
     DescribeTransactionsResponse,
@@ -30,8 +28,9 @@ from raylog.source.transactions import SourceRefusal
 
 @handles_internal(Api.ADD_PARTITIONS_TO_TXN)
 async def add_partitions_to_txn(leader: LeaderContext, call: Call) -> Payload:
-    if await leader.write.transaction_verifier.knows_other_topic(call.request, client_of(call).client_id):
-        response: Payload = refusal(call.request, ErrorCode.coordinator_load_in_progress)
+    asked, verifier = call.request, leader.write.transaction_verifier
+    if isinstance(asked, Verification) and await verifier.knows_other_topic(asked.body, asked.topic_ids):
+        response: Payload = refusal(asked.body, ErrorCode.coordinator_load_in_progress)
         return response
     return await ask_coordinators(leader, call)
 
@@ -39,9 +38,9 @@ async def add_partitions_to_txn(leader: LeaderContext, call: Call) -> Payload:
 @handles_internal(Api.DESCRIBE_TRANSACTIONS)
 async def describe_transactions(leader: LeaderContext, call: Call) -> Payload:
     """Describe transactions, or accept a gateway's report that a producer is waiting."""
-    request: DescribeTransactionsRequest = call.request
-    if not 0 < request.waited_ms <= request.window_ms:
+    if not isinstance(call.request, WaitReport):
         return await ask_coordinators(leader, call)
+    request: DescribeTransactionsRequest = call.request.body
     for name in request.transactional_ids:
         waited = ProducerWaited(
             transactional_id=name,
@@ -50,34 +49,32 @@ async def describe_transactions(leader: LeaderContext, call: Call) -> Payload:
             waited_ms=request.waited_ms,
             window_ms=request.window_ms,
         )
-        leader.coordinators.transactions.note_wait(client_of(call), waited)
+        leader.coordinators.transactions.note_wait(call.request.client, waited)
     return DescribeTransactionsResponse(throttle_time=NO_THROTTLE, transaction_states=())
 
 
-@handles(Api.INIT_PRODUCER_ID, internal.JOIN_IN_SOURCE, 5)
+@handles(Api.INIT_PRODUCER_ID, JOIN_IN_SOURCE, 5)
 async def init_producer_id(leader: LeaderContext, call: Call) -> Payload:
-    if call.head.api_version == internal.JOIN_IN_SOURCE:
-        return await _join_in_source(leader, call)
-    request, response = call.request, await ask_coordinator(leader, call)
+    if isinstance(call.request, SourceJoin):
+        return await _join_in_source(leader, call.request)
+    request, response = call.request.body, await ask_coordinator(leader, call)
     assert isinstance(response, InitProducerIdResponse)
     if response.error_code is ErrorCode.none and request.producer_id == NO_PRODUCER:
         await leader.links.coordinated.introduce(
-            client_of(call), request.transactional_id, response.producer_id, response.producer_epoch
+            call.request.client, request.transactional_id, response.producer_id, response.producer_epoch
         )
     return response
 
 
-async def _join_in_source(leader: LeaderContext, call: Call) -> InitProducerIdResponse:
+async def _join_in_source(leader: LeaderContext, join: SourceJoin) -> InitProducerIdResponse:
     """Add a partition or group to a producer's transaction in a link's source cluster.
 
     The response carries the producer id and epoch to use in that cluster.
     """
-    request: Any = call.request
-    client = client_of(call)
-    asked = JoinsInSource.unpacked(client.client_id)
+    request = join.body
     try:
         producer = await leader.links.coordinated.join(
-            client, request.transactional_id, request.producer_id, request.producer_epoch, asked
+            join.client, request.transactional_id, request.producer_id, request.producer_epoch, join.asked
         )
     except SourceRefusal as refused:
         code = refused.code
@@ -92,5 +89,5 @@ async def _join_in_source(leader: LeaderContext, call: Call) -> InitProducerIdRe
             producer_id=producer_id(producer.producer_id),
             producer_epoch=i16(producer.producer_epoch),
         )
-    leader.environment.metrics.error(call.head.api_key, code.name)
+    leader.environment.metrics.error(Api.INIT_PRODUCER_ID, code.name)
     return initialised(error=code)

@@ -44,7 +44,7 @@ from kio.schema.errors import ErrorCode
 from kio.schema.init_producer_id.v4.request import InitProducerIdRequest
 
 from raylog.coordination.effects import Place
-from raylog.coordination.internal import LEADER, ClientContext, ClientRequest, JoinsInSource
+from raylog.coordination.internal import LEADER, ClientRequest
 from raylog.coordination.transactions.coordinator import GetTransaction, SetSourceProducer
 from raylog.coordination.transactions.state import NO_TIME_MS, Status, Transaction
 from raylog.leader.coordinators.transaction_coordinators import TransactionCoordinators
@@ -58,6 +58,7 @@ from raylog.model.runtime.clock import Clock
 from raylog.model.runtime.tasks import gather
 from raylog.partition.outcomes import Rejected
 from raylog.protocol.batch import BatchHeader
+from raylog.protocol.internal.coordination import ClientContext, JoinsInSource
 from raylog.protocol.values import i16, ms, producer_id, transactional_id
 from raylog.source.transactions import SourceRefusal, SourceTransactions
 
@@ -197,7 +198,8 @@ class CoordinatedTransactions:
         if self._sources.link(asked.link) is None:
             raise RetryError(f"This leader does not know link '{asked.link}'.")
         own = _LocalCoordinator(self._coordinators, client, name, producer_id, producer_epoch)
-        requests, joining = self._requests_for(name), _PendingJoin(asked.what)
+        what = asked.what if isinstance(asked.what, str) else Place(*asked.what)
+        requests, joining = self._requests_for(name), _PendingJoin(what)
         alike = producer_id, producer_epoch, asked.link, asked.only_if_begun
         requests.joining.setdefault(alike, []).append(joining)
         async with requests.lock:

@@ -10,7 +10,7 @@ objects and byte ranges from which the gateway reads the batches itself. There a
   batches. Consumers close behind the producers are still served from the tail cache if that file would have to be read
   from disk.
 - A gateway in another zone gets a plan for all flushed batches. For unflushed batches, it may first ask for just their
-  offset range, and then for the batches in that range (``raylog.protocol.far_fetch``).
+  offset range, and then for the batches in that range (``raylog.protocol.internal.reads``).
 
 Limits and waiting:
 
@@ -43,7 +43,6 @@ from raylog.model.limits import LeaderLimits
 from raylog.partition.fetch_waits import FetchWaits
 from raylog.partition.outcomes import NO_EPOCH, FetchBounds, FetchDiverging, FetchStart, OffsetRejected
 from raylog.partition.outcomes import AbortedTransaction as Aborted
-from raylog.protocol.far_fetch import INLINE_BYTES_MAX, FarFetch
 from raylog.protocol.fetch_codec import (
     FETCH_KEY,
     FINAL_EPOCH,
@@ -55,6 +54,8 @@ from raylog.protocol.fetch_codec import (
     RawFetch,
 )
 from raylog.protocol.gather import FILE_BYTES_MIN, RecordsParts
+from raylog.protocol.internal.reads import INLINE_BYTES_MAX
+from raylog.protocol.internal.requests import LeaderFetch
 from raylog.protocol.kafka.records import AbortedTransaction, DivergingEpoch
 from raylog.protocol.values import i32, i64, producer_id
 from raylog.storage.read_plan import ObjectRange, encode_read_plan
@@ -93,12 +94,12 @@ class Fetch:
     def __init__(
         self, call: Call, targets: list[Target], subscription: Subscription | None, limits: LeaderLimits
     ) -> None:
-        request: RawFetch = call.request
+        asked: LeaderFetch = call.request
+        request = asked.body
         self.call = call
-        self.is_far = call.head.client_id in (FarFetch.PLANS, FarFetch.BOUNDS)
-        """Whether the gateway is in another zone, and wants plans."""
-        self.wants_bounds = call.head.client_id == FarFetch.BOUNDS
-        self.wants_batches = call.head.client_id == FarFetch.BATCHES
+        self.is_far = asked.is_far
+        self.wants_bounds = asked.wants_bounds
+        self.wants_batches = asked.wants_batches
         self.is_unreadable = False
         """Whether reading the WAL back for this request has failed."""
         self.sealed: SealedFetch | None = None
@@ -221,7 +222,7 @@ class Fetcher:
 
     def serve(self, call: Call) -> None:
         """Respond to a Fetch request now, or hold it until ``min_bytes`` are available or it times out."""
-        request: RawFetch = call.request
+        request: RawFetch = call.request.body
         targets = targets_of(call, self._partitions)
         subscription = None
         if request.session_epoch >= FIRST_EPOCH:

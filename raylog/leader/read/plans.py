@@ -8,7 +8,7 @@ from raylog.leader_log.row_location import object_range
 from raylog.model.ids import LeaderId
 from raylog.partition.offset_index import OffsetIndex
 from raylog.partition.outcomes import FetchBounds
-from raylog.protocol.far_fetch import TailKey
+from raylog.protocol.internal.reads import TailKey
 from raylog.storage.read_plan import ObjectRange
 
 _RANGES_MAX: Final = 4096

@@ -1,17 +1,17 @@
 """Keeps the batches of the newest slots in memory, so that the leader's own zone needs no GET for them.
 
 The tail cache holds only contiguous batches, so it cannot serve a partition that also gets batches through uploads.
-Consumers of such a partition get read plans, and their zone's cache asks here for each slot (``FarFetch.SLOT``).
+Consumers of such a partition get read plans, and their zone's cache asks here for each slot (``SlotRead``).
 """
 
 from collections import OrderedDict
 from typing import Final
 
 from raylog.leader.flush.write_buffer import Cut
-from raylog.leader.requests.call import Call
 from raylog.model.runtime.buffers import Buffer
-from raylog.protocol.fetch_codec import NO_SESSION, FetchResults, PartitionResult, fetch_codec
+from raylog.protocol.fetch_codec import NO_SESSION, FetchResults, PartitionResult
 from raylog.protocol.gather import RecordsParts
+from raylog.protocol.internal.reads import SlotRead
 from raylog.storage.slot_format import RECORD_BYTES
 
 _SLOTS_MAX: Final = 128
@@ -36,17 +36,12 @@ class RecentSlots:
             _, (_, size_bytes) = self._bodies.popitem(last=False)
             self._free_bytes += size_bytes
 
-    def try_serve(self, call: Call) -> bool:
-        """Respond to a Fetch for a slot. Return False for a consumer's Fetch that merely has the same client id."""
-        positions = fetch_codec(call.head.api_version).decode_positions(call.request)
-        if len(positions) != 1 or positions[0].topic is not None:
-            return False
-        (wanted,) = positions
-        result, response = PartitionResult(wanted.partition), FetchResults(NO_SESSION)
-        result.records = RecordsParts(self.read(wanted.fetch_offset, wanted.log_start_offset, wanted.max_bytes))
+    def serve(self, wanted: SlotRead) -> FetchResults:
+        """Return the response to a slot read."""
+        result, response = PartitionResult(0), FetchResults(NO_SESSION)
+        result.records = RecordsParts(self.read(wanted.slot, wanted.start, wanted.length))
         response.add(None, result)
-        call.respond(response)
-        return True
+        return response
 
     def read(self, slot: int, start: int, length: int) -> list[Buffer]:
         """Return a byte range of a slot, up to the end of its last batch, or nothing if the slot is not kept."""

@@ -55,7 +55,7 @@ class Target:
 
 
 def targets_of(call: Call, partitions: HostedPartitions) -> list[Target]:
-    positions = fetch_codec(call.head.api_version).decode_positions(call.request)
+    positions = fetch_codec(call.head.api_version).decode_positions(call.request.body)
     return [Target(part, partitions.of_topic(part.topic or 0).get(part.partition)) for part in positions]
 
 
@@ -104,7 +104,7 @@ class Subscriptions:
 
     def begin_poll(self, call: Call, named: list[Target]) -> Subscription | None:
         """Apply a poll's changes, and return its subscription. If there is none, respond and return None."""
-        request: RawFetch = call.request
+        request: RawFetch = call.request.body
         self._close_unused()
         subscription = self._find_or_open(call.connection, request.session_id, request.session_epoch)
         if subscription is None:

@@ -38,7 +38,7 @@ class Responder(Protocol):
 
 
 class Call:
-    """One request in progress. ``head`` is its header, and ``request`` its decoded body."""
+    """One request in progress. ``head`` is its header, and ``request`` the result of ``read_leader_request``."""
 
     __slots__ = ("chain", "connection", "head", "number", "refused", "request", "size_bytes")
 

@@ -1,6 +1,6 @@
 """The leader's internal listener: a Unix socket for gateways on the same node, and TCP for those on other nodes.
 
-It speaks Kafka's protocol, except that responses may be sent out of order.
+It speaks Kafka's protocol with the additions of ``raylog.protocol.internal``. Responses may be sent out of order.
 
 - A peer is trusted if it can access the socket's directory, or has authenticated as a member of this cluster.
 - Many clients share a connection, so a request that is oversized, malformed or unsupported fails alone. So does one
@@ -30,13 +30,14 @@ from raylog.model.runtime.tasks import gather
 from raylog.partition.produce_order import NO_CHAIN, AppendOrder
 from raylog.protocol.fetch_codec import FetchResults, fetch_codec
 from raylog.protocol.frame_compression import is_compressed
-from raylog.protocol.frame_memory import GREETING, SharedFrames, is_offer, is_shared_memory_frame
+from raylog.protocol.frame_memory import SharedFrames, is_offer, is_shared_memory_frame
 from raylog.protocol.gather import Part
-from raylog.protocol.internal import (
+from raylog.protocol.internal.connection import (
     CHAIN_FRAME_BYTES,
     ERROR_BIT,
     FIRST_CORRELATION_ID,
     FRAME_BYTES_MAX,
+    GREETING,
     OFFER_BIT,
     PLAN_BIT,
     Origin,
@@ -45,7 +46,7 @@ from raylog.protocol.internal import (
     encode_failure,
     has_error,
 )
-from raylog.protocol.list_offsets_codec import read_any_request
+from raylog.protocol.internal.requests import read_leader_request
 from raylog.protocol.node_listener import NodeListener, OtherNodes
 from raylog.protocol.relay.connection import RelayingProtocol
 from raylog.protocol.relay.messages import is_relay_frame
@@ -147,7 +148,7 @@ class LeaderConnection(RelayingProtocol):
             self._reject(head, f"Leaders do not serve version {head.api_version}.")
             return
         try:
-            request = read_any_request(frame, head)
+            request = read_leader_request(frame, head)
         except Exception as error:  # noqa: BLE001 (any error is logged and fails this request)
             self._failed(head, error)
             return

@@ -8,9 +8,10 @@ The contract for handlers:
 - A connection's handlers are called in the order in which its requests arrive. A plain function runs synchronously,
   which is how Produce assigns offsets in arrival order. An ``async def`` runs as a task that the connection owns.
 - Responses may be sent out of order, and are matched by correlation id.
-- Requests and responses use the classes in ``raylog.protocol.kafka``, whatever the version. A handler returns None if
-  no response is needed (acks=0), or if it keeps the call and responds later with ``call.respond``. A ListOffsets
-  request arrives as ``OffsetQueries``.
+- ``call.request`` is a typed request (``raylog.protocol.internal.requests``). Kafka's requests and responses use the
+  classes in ``raylog.protocol.kafka``, whatever the version, except that ListOffsets arrives as ``OffsetQueries``.
+- A handler returns None if no response is needed (acks=0), or if it keeps the call and responds later with
+  ``call.respond``.
 - A handler translates StaleRouteError, RetryError and InvalidError into Kafka error codes. It may raise FencedError,
   which drops the connection. An AssertionError stops the leader. Any other error fails only this request, and is
   logged with the correlation id.

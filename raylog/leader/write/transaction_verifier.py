@@ -24,6 +24,7 @@ from raylog.leader.partitions.hosted import HostedPartitions
 from raylog.leader.peers import RESPONSE_S_MAX, Peers
 from raylog.model.errors import RetryError, StaleRouteError
 from raylog.model.routing import TopicRoute
+from raylog.protocol.internal.coordination import pack_topic_ids
 from raylog.protocol.kafka.transactions import (
     AddPartitionsToTxnRequest,
     AddPartitionsToTxnTopic,
@@ -44,10 +45,6 @@ RETRIABLE: Final = frozenset(
     }
 )
 """The error codes that mean the coordinator cannot decide yet."""
-_TOPIC_IDS: Final = "topic-ids:"
-"""The start of a client id that lists the ids of the request's topics. Earlier versions ignore it."""
-_TOPIC_IDS_MAX: Final = 900
-"""As many as fit into a client id."""
 
 
 class Writer(NamedTuple):
@@ -102,15 +99,12 @@ class TransactionVerifier:
         for verification in self._verifications.pop(producer_id, ()):
             verification.is_void = True
 
-    async def knows_other_topic(self, request: AddPartitionsToTxnRequest, client_id: str) -> bool:
+    async def knows_other_topic(self, request: AddPartitionsToTxnRequest, topic_ids: list[str]) -> bool:
         """Return whether this leader serves or routes a topic of another leader's request under a different id."""
-        if not client_id.startswith(_TOPIC_IDS):
-            return False
         routes: Mapping[str, TopicRoute] = {}
         with suppress(RetryError):
             routes = (await self._peers.routes_after(0, RESPONSE_S_MAX)).topics
-        ids = client_id.removeprefix(_TOPIC_IDS).split(",")
-        for topic, theirs in zip(request.transactions[0].topics, ids, strict=False):
+        for topic, theirs in zip(request.transactions[0].topics, topic_ids, strict=False):
             routed = routes[topic.name].topic_id.hex if topic.name in routes else ""
             if theirs and not {routed, self._served_id(topic.name)} <= {theirs, ""}:
                 return True
@@ -147,5 +141,5 @@ class TransactionVerifier:
         with suppress(StaleRouteError):
             async with asyncio.timeout(timeout_s):
                 return await self._ask_here(name, request)
-        ids = ",".join([self._served_id(topic.name) for topic in request.transactions[0].topics[:_TOPIC_IDS_MAX]])
-        return await self._peers.ask_coordinator(name, request, timeout_s=timeout_s, client_id=_TOPIC_IDS + ids)
+        ids = pack_topic_ids(self._served_id(topic.name) for topic in request.transactions[0].topics)
+        return await self._peers.ask_coordinator(name, request, timeout_s=timeout_s, client_id=ids)

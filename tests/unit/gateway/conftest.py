@@ -29,7 +29,7 @@ from raylog.model.routing import (
 )
 from raylog.model.security import OPEN, ListenerSecurity
 from raylog.protocol.framing import FrameProtocol
-from raylog.protocol.internal import ERROR_BIT, OFFER_BIT, decode_chain, decode_origin, has_error
+from raylog.protocol.internal.connection import ERROR_BIT, OFFER_BIT, decode_chain, decode_origin, has_error
 from raylog.protocol.values import NO_THROTTLE
 from raylog.protocol.wire import decode_request, decode_response, encode_request, encode_response
 from raylog.storage.stores.memory_store import MemoryStore

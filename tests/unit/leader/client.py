@@ -5,9 +5,8 @@ import struct
 from typing import Any
 
 from raylog.model.routing import LeaderEndpoint
-from raylog.protocol.frame_memory import GREETING_ID
 from raylog.protocol.handshake import ClusterSecret
-from raylog.protocol.internal import CORRELATION_ID_MASK, ERROR_BIT
+from raylog.protocol.internal.connection import CORRELATION_ID_MASK, ERROR_BIT, GREETING_ID
 from raylog.protocol.wire import decode_response, encode_request, response_correlation_id
 from tests.unit.leader.kit import NO_WAIT_S
 

@@ -14,7 +14,7 @@ import pytest
 
 from raylog.model.errors import InvalidError
 from raylog.protocol.frame_memory import BLOCK_BYTES, FrameMemory, SharedFrames, encode_offer, hang_up
-from raylog.protocol.internal import ERROR_BIT
+from raylog.protocol.internal.connection import ERROR_BIT
 
 BLOCKS = 3
 FRAME_BYTES = 1_000_000

@@ -22,7 +22,7 @@ from raylog.coordination.consumer.heartbeat import HeartbeatEvent
 from raylog.coordination.coordinator import GroupCoordinator
 from raylog.coordination.descriptions import unknown_group
 from raylog.coordination.homes import SettleGroup
-from raylog.coordination.internal import ClientContext, ClientRequest, JoinsInSource, group_partition
+from raylog.coordination.internal import ClientRequest, group_partition
 from raylog.coordination.messages import NO_GENERATION, NO_MEMBER_ID, Answer, OffsetToCommit
 from raylog.coordination.records import Home
 from raylog.coordination.refusals import refusal
@@ -39,6 +39,7 @@ from raylog.leader.peers import Peers
 from raylog.leader.sources import Sources
 from raylog.model.errors import RetryError, StaleRouteError
 from raylog.model.ids import ProducerId, TopicId
+from raylog.protocol.internal.coordination import ClientContext, JoinsInSource
 from raylog.protocol.kafka.consumer_groups import (
     AssignedPartitions,
     ConsumerGroupDescribeRequest,

@@ -6,9 +6,9 @@ from typing import Any
 import pytest
 from kio.schema.errors import ErrorCode
 
-from raylog.coordination.internal import begun_at
 from raylog.coordination.transactions import records
 from raylog.coordination.transactions.coordinator import ExpireIds
+from raylog.protocol.internal.coordination import begun_at
 from raylog.protocol.values import ms
 from tests.harness import transaction_requests as requests
 from tests.unit.coordination.transactions.conftest import BILLS, ID, ORDERS

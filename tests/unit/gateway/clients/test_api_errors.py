@@ -15,7 +15,7 @@ from raylog.model.ids import LeaderId, LogEpoch
 from raylog.model.routing import GroupsTopic, LeaderEndpoint, TransactionsTopic
 from raylog.partition.produce_order import Chain
 from raylog.protocol.error_codes import error_codes
-from raylog.protocol.internal import ERROR_BIT
+from raylog.protocol.internal.connection import ERROR_BIT
 from raylog.protocol.wire import encode_response, request_head, request_schema, response_schema
 from tests.unit.gateway.conftest import NODE, Controller
 from tests.unit.gateway.samples import IDS, MINE, sample

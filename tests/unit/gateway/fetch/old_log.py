@@ -13,7 +13,7 @@ from raylog.model.errors import RetryError
 from raylog.model.limits import StoreLimits
 from raylog.model.runtime.clock import SystemClock
 from raylog.protocol.batch import read_header
-from raylog.protocol.internal import PLAN_BIT
+from raylog.protocol.internal.connection import PLAN_BIT
 from raylog.protocol.records import Record, encode_batch
 from raylog.storage.read_plan import ObjectRange, encode_read_plan
 from raylog.storage.stores.memory_store import MemoryStore

@@ -11,7 +11,7 @@ from raylog.model.load import weight
 from raylog.model.partners import first_place, shard_of
 from raylog.protocol.batch import read_header
 from raylog.protocol.gather import RecordsParts
-from raylog.protocol.internal import PLAN_BIT
+from raylog.protocol.internal.connection import PLAN_BIT
 from raylog.protocol.messages import make, request_types, response_types
 from raylog.protocol.records import Record, encode_batch
 from raylog.protocol.values import NO_THROTTLE, ms, to_ms

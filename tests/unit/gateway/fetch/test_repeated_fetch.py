@@ -7,7 +7,7 @@ import pytest
 from kio.schema.errors import ErrorCode
 
 from raylog.model.acls import Acl, Operation, Pattern, Permission, Resource
-from raylog.protocol.internal import PLAN_BIT
+from raylog.protocol.internal.connection import PLAN_BIT
 from raylog.protocol.wire import encode_request
 from tests.unit.gateway.fetch.test_fetch import Log, batch, errors_of, fetch, planned, records_of
 

@@ -8,7 +8,7 @@ import pytest
 from raylog.gateway.fetch.tail_copies import TailCopies, TailRange
 from raylog.model.errors import CorruptError
 from raylog.protocol.batch import read_header
-from raylog.protocol.far_fetch import TailKey, is_tail_key
+from raylog.protocol.internal.reads import TailKey, is_tail_key
 from raylog.protocol.records import Record, encode_batch
 
 KEY = TailKey(3, UUID(int=7), 2, 5)

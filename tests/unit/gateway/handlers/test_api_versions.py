@@ -6,10 +6,10 @@ from dataclasses import replace
 import pytest
 from kio.schema.errors import ErrorCode
 
-from raylog.coordination.internal import NEWER_GROUPS
 from raylog.gateway.handlers import served_apis
 from raylog.model.features import METADATA_VERSION_MIN
 from raylog.model.ids import VIRTUAL_ID_STEP, BrokerId
+from raylog.protocol.internal.versions import NEWER_GROUPS
 from raylog.protocol.wire import decode_response, encode_response, request_head
 
 

@@ -8,13 +8,14 @@ from typing import Any
 import pytest
 from kio.schema.errors import ErrorCode
 
-from raylog.coordination import internal
-from raylog.coordination.internal import Api, ClientContext, group_partition
+from raylog.coordination.internal import group_partition
 from raylog.gateway.handlers.common.coordinator_requests import is_own
 from raylog.gateway.handlers.offsets import _fetch_error
 from raylog.gateway.leaders.routing import OutOfReach, RouteIndex
 from raylog.model.ids import BrokerId
 from raylog.model.routing import EMPTY_ROUTING_TABLE, BrokerEndpoint
+from raylog.protocol.internal.coordination import ClientContext
+from raylog.protocol.internal.versions import INTERNAL_VERSIONS, Api
 from raylog.protocol.messages import make, request_types
 from raylog.protocol.values import ms, ms64
 
@@ -163,9 +164,7 @@ async def test_what_the_leader_of_the_groups_partition_is_told(world: Any, api_k
     client.send(*(request_for(api_key, version, "orders", topic_id) for version in versions))
     leader = leaders[group_partition(GROUP, 3)]
     await leader.received(len(versions))
-    assert {(head.api_key, head.api_version) for head in leader.heads} == {
-        (api_key, internal.INTERNAL_VERSIONS[api_key])
-    }
+    assert {(head.api_key, head.api_version) for head in leader.heads} == {(api_key, INTERNAL_VERSIONS[api_key])}
     told = {ClientContext.unpacked(head.client_id) for head in leader.heads}
     assert told == {
         ClientContext(client_id="tester", host="127.0.0.1", api_version=version, partition_count=3)

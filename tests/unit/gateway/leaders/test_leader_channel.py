@@ -17,9 +17,10 @@ from kio.schema.offset_for_leader_epoch.v4.response import (
     OffsetForLeaderTopicResult,
 )
 
-from raylog.gateway.leaders.leader_channel import Lane, encode_ping
+from raylog.gateway.leaders.leader_channel import Lane
 from raylog.model.errors import RetryError, StaleRouteError, UnansweredError
 from raylog.model.ids import LeaderId, LogEpoch
+from raylog.protocol.internal.connection import encode_ping
 from raylog.protocol.values import ms
 from raylog.protocol.wire import decode_response, encode_request
 

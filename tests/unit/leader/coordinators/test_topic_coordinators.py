@@ -11,7 +11,7 @@ from uuid import UUID
 import pytest
 from kio.schema.errors import ErrorCode
 
-from raylog.coordination.internal import LEADER, ClientContext, ClientRequest, group_partition
+from raylog.coordination.internal import LEADER, ClientRequest, group_partition
 from raylog.leader.coordinators.group_coordinators import GroupCoordinators
 from raylog.leader.coordinators.runtime import CoordinatorContext
 from raylog.leader.partitions.hosted import HostedPartitions
@@ -21,6 +21,7 @@ from raylog.model.ids import TopicId, TopicPartition
 from raylog.model.routing import EMPTY_ROUTING_TABLE
 from raylog.model.runtime.clock import SystemClock
 from raylog.protocol.batch import headers
+from raylog.protocol.internal.coordination import ClientContext
 from tests.harness import coordinator_requests as requests
 from tests.harness.coordinator_requests import asking
 

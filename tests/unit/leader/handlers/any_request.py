@@ -15,9 +15,9 @@ from kio.schema.errors import ErrorCode
 from kio.schema.types import TopicName
 from kio.static.primitive import Interval, Records
 
-from raylog.coordination.internal import ClientContext
 from raylog.leader.handlers import served_apis
 from raylog.model.routing import GroupsTopic, TransactionsTopic
+from raylog.protocol.internal.coordination import ClientContext
 from raylog.protocol.records import Record, encode_batch
 from raylog.protocol.schemas import load_request_schema
 

@@ -7,12 +7,13 @@ from typing import Any
 import pytest
 from kio.schema.errors import ErrorCode
 
-from raylog.coordination import internal
 from raylog.coordination.effects import Place
-from raylog.coordination.internal import Api, ClientContext
 from raylog.leader.handlers import served_apis
 from raylog.leader.write.transaction_verifier import TransactionVerifier
 from raylog.model.errors import StaleRouteError
+from raylog.protocol.internal.coordination import ClientContext
+from raylog.protocol.internal.requests import CoordinatorRequest
+from raylog.protocol.internal.versions import INTERNAL_VERSIONS, Api
 from raylog.protocol.kafka.streams_groups import StreamsGroupDescribeRequest
 from tests.harness import coordinator_requests as requests
 from tests.harness import share_requests as shares
@@ -89,10 +90,10 @@ async def test_a_coordinator_is_asked_in_the_first_step_of_a_handler(api_key: in
         links=SimpleNamespace(groups=coordinators),
         write=SimpleNamespace(transaction_verifier=TransactionVerifier(None, None, None)),
     )
-    api_version = internal.INTERNAL_VERSIONS[api_key]
+    api_version = INTERNAL_VERSIONS[api_key]
     call: Any = SimpleNamespace(
-        head=SimpleNamespace(client_id=CLIENT.packed(), api_key=api_key, api_version=api_version),
-        request=REQUESTS[api_key],
+        head=SimpleNamespace(api_key=api_key, api_version=api_version),
+        request=CoordinatorRequest(CLIENT, REQUESTS[api_key]),
     )
     handling = asyncio.ensure_future(served_apis()[api_key].handler(leader, call))  # type: ignore[arg-type]
     await asyncio.sleep(0)  # so far it is when the next request's handler begins
@@ -124,10 +125,10 @@ async def test_a_group_whose_coordinator_is_elsewhere_has_the_error(api_key: int
         links=SimpleNamespace(groups=groups),
         environment=SimpleNamespace(metrics=metrics),
     )
-    api_version = internal.INTERNAL_VERSIONS[api_key]
+    api_version = INTERNAL_VERSIONS[api_key]
     call: Any = SimpleNamespace(
-        head=SimpleNamespace(client_id=CLIENT.packed(), api_key=api_key, api_version=api_version),
-        request=REQUESTS[api_key],
+        head=SimpleNamespace(api_key=api_key, api_version=api_version),
+        request=CoordinatorRequest(CLIENT, REQUESTS[api_key]),
     )
     response: Any = await served_apis()[api_key].handler(leader, call)  # type: ignore[arg-type]
     (answer,) = response.results if api_key == Api.DELETE_GROUPS else response.groups

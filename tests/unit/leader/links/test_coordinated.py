@@ -10,13 +10,13 @@ import pytest
 from kio.schema.errors import ErrorCode
 
 from raylog.coordination.effects import EndInSource, Place
-from raylog.coordination.internal import ClientContext, JoinsInSource
 from raylog.coordination.transactions.coordinator import SourceDecided
 from raylog.leader.links.transactions import CoordinatedTransactions
 from raylog.leader.sources import Sources
 from raylog.model.errors import RetryError
 from raylog.model.links import Link, SourceProducer
 from raylog.model.runtime.clock import SystemClock
+from raylog.protocol.internal.coordination import ClientContext, JoinsInSource
 from raylog.protocol.kafka.transactions import InitProducerIdResponse
 from raylog.protocol.refusals import refused
 from raylog.protocol.values import NO_THROTTLE

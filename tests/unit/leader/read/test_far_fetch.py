@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 from kio.schema.errors import ErrorCode
 
-from raylog.protocol.far_fetch import FarFetch, TailKey, is_tail_key
+from raylog.protocol.internal.reads import FarFetch, TailKey, is_tail_key
 from raylog.storage.read_plan import decode_read_plan
 from tests.unit.leader.read.test_fetch import fill, only
 

@@ -6,7 +6,7 @@ import pytest
 from kio.schema.errors import ErrorCode
 
 from raylog.model.limits import CompactionLimits, IndexLimits
-from raylog.protocol.far_fetch import FarFetch
+from raylog.protocol.internal.reads import FarFetch
 from raylog.storage.keys import segment_key
 from raylog.storage.read_plan import decode_read_plan
 

@@ -7,7 +7,14 @@ import pytest
 from kio.schema.errors import ErrorCode
 
 from raylog.model.runtime.clock import SystemClock
-from raylog.protocol.internal import CHAIN_MAX, Origin, decode_chain, decode_origin, encode_chain, encode_origin
+from raylog.protocol.internal.connection import (
+    CHAIN_MAX,
+    Origin,
+    decode_chain,
+    decode_origin,
+    encode_chain,
+    encode_origin,
+)
 from raylog.protocol.wire import decode_request, encode_request
 
 

@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raylog.coordination.internal import ClientContext, qualified, unqualified
 from raylog.model.errors import InvalidError
 from raylog.model.ids import TopicId
+from raylog.protocol.internal.coordination import ClientContext, qualified, unqualified
 
 TOPIC_NAMES = st.text("abcXYZ019._-", min_size=1, max_size=249)
 

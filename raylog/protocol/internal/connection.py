@@ -1,12 +1,7 @@
-"""The conventions that gateways and leader processes add to the Kafka protocol.
+"""The flags and frames that concern a whole connection to a leader process.
 
 - Gateways use correlation ids below ``PLAN_BIT`` and ``ERROR_BIT``. A leader sets these bits in the response's
   correlation id, so that the gateway can forward most responses without decoding them.
-- A Fetch with ``max_bytes`` 0 gets offsets but no records, as soon as ``min_bytes`` are available.
-- A Fetch with a positive session epoch polls a subscription (``raylog.leader.read.subscriptions``). Gateways of earlier
-  releases never send such an epoch. Leaders of earlier releases ignore it, and respond with session id 0.
-- For records that are not in its memory, a leader responds with a read plan (``raylog.storage.read_plan``), and sets
-  ``preferred_read_replica`` to -2 if the version has that field.
 - A gateway offers compression (``raylog.protocol.frame_compression``) by setting ``OFFER_BIT`` in a request's
   correlation id. A leader accepts by compressing the response. A leader on a Raylog release without this feature
   responds as usual, and the connection stays uncompressed.
@@ -19,6 +14,18 @@
 - A *failure frame* replaces the response to a request that the leader cannot decode, serve or respond to. It has only
   the correlation id, with ``ERROR_BIT``, and an error code. A gateway shows that it understands these frames by
   numbering a connection's requests from ``FIRST_CORRELATION_ID``. Earlier releases start at 1, and are disconnected.
+- A *ping* is an OffsetForLeaderEpoch request without topics.
+- A leader starts a connection on its Unix socket with a *greeting*, which invites the gateway to offer shared memory.
+
+Frames that transport other frames start with a byte with which no request or response does. No handler sees them.
+
+- 0x80: compressed frames (``raylog.protocol.frame_compression``).
+- 0x81: the frames of the relay between zones (``raylog.protocol.relay``), from metadata version ``RELAY_SINCE``.
+- 0xff: the greeting, and the offer of shared memory and references to it (``raylog.protocol.frame_memory``).
+
+A role learns that its peer supports shared memory from the greeting, compression from ``OFFER_BIT``, failure frames
+from the first correlation id, and subscriptions from the session id (``reads``). Every other ability follows from the
+cluster's metadata version (``raylog.model.features``), and so must each new one.
 """
 
 import struct
@@ -47,6 +54,15 @@ FRAME_BYTES_MAX: Final = 2**31 - 2**20
 """The largest frame on any internal connection. Only a damaged stream announces more, so the receiver then disconnects.
 The configured limits fail single requests instead, and need not agree between processes."""
 
+GREETING_ID: Final = -1
+"""The correlation id of the unsolicited frame by which a leader tells a gateway that it supports shared memory."""
+GREETING: Final = struct.pack(">ii", 4, GREETING_ID)
+
+_PING_START: Final = struct.pack(">ihh", 17, 23, 4)
+"""The size prefix, and OffsetForLeaderEpoch version 4."""
+_PING_END: Final = struct.pack(">hbibb", 0, 0, -2, 1, 0)
+"""An empty client id, the default replica id, and no topics or tagged fields."""
+
 _FAILURE: Final = struct.Struct(">ih")
 FAILURE_FRAME_BYTES: Final = _FAILURE.size
 
@@ -73,6 +89,11 @@ class RequestFailedError(RetryError):
     def __init__(self, error_code: ErrorCode) -> None:
         super().__init__(f"The request to the leader process failed with {error_code.name.upper()}: see the logs.")
         self.error_code = error_code
+
+
+def encode_ping(correlation_id: int) -> list[Buffer]:
+    """Encode an empty request, to which every leader responds immediately."""
+    return [_PING_START + correlation_id.to_bytes(4, "big") + _PING_END]
 
 
 def encode_failure(correlation_id: int, error_code: ErrorCode) -> bytes:

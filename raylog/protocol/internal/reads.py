@@ -1,16 +1,24 @@
-"""The conventions for a gateway's Fetch from a leader process in another zone, which avoid sending records across
-zones.
+"""How gateways read from leader processes. Polls, tail reads and slot reads are all Fetch requests.
 
-The gateway selects the behaviour by sending one of the ``FarFetch`` values as its client id. Every Fetch version has
-that field, and an older leader ignores it. The leader refers to batches in its tail cache by ``TailKey``.
+- A Fetch with ``max_bytes`` 0 gets offsets but no records, as soon as ``min_bytes`` are available.
+- A Fetch with a positive session epoch polls a subscription (``raylog.leader.read.subscriptions``). Gateways of earlier
+  releases never send such an epoch. Leaders of earlier releases ignore it, and respond with session id 0.
+- For records that are not in its memory, a leader responds with a read plan (``raylog.storage.read_plan``), and sets
+  ``preferred_read_replica`` to -2 if the version has that field.
+- To avoid GETs and cross-zone traffic, a gateway sends one of the ``FarFetch`` values as its client id. Every Fetch
+  version has that field, and an older leader ignores it. The leader refers to batches in its tail cache by ``TailKey``.
 """
 
+from collections.abc import Iterable
 from enum import StrEnum
+from itertools import groupby
 from typing import Final, NamedTuple
 from uuid import UUID
 
 from raylog.model.errors import CorruptError
 from raylog.model.ids import LeaderId, TopicId
+from raylog.protocol.kafka.records import FetchPartition, FetchRequest, FetchTopic
+from raylog.protocol.values import i32, i64, ms
 
 INLINE_BYTES_MAX: Final = 512
 """Up to this many bytes of a partition's batches are sent directly to a gateway in another zone. Sending only their
@@ -69,3 +77,53 @@ class TailKey(NamedTuple):
 def is_tail_key(key: str) -> bool:
     """Return whether a read plan's key refers to a leader's tail cache rather than the bucket."""
     return key.startswith(_TAIL_PREFIX)
+
+
+class TailRead(NamedTuple):
+    """Asks for a range of a partition's batches in a leader's tail cache."""
+
+    key: TailKey
+    first_offset: int
+    last_offset: int
+    bytes_max: int
+
+
+class SlotRead(NamedTuple):
+    """Asks for a byte range of one of a leader's recent slots."""
+
+    slot: int
+    start: int
+    length: int
+
+
+def tail_request(reads: Iterable[TailRead]) -> FetchRequest:
+    """Return the request to send with ``FarFetch.BATCHES``. Its response has one partition for each read, in order."""
+    return _immediate(
+        FetchTopic(topic_id=topic_id, partitions=tuple(map(_tail_partition, own)))
+        for topic_id, own in groupby(reads, lambda read: read.key.topic_id)
+    )
+
+
+def slot_request(read: SlotRead) -> FetchRequest:
+    """Return the request to send with ``FarFetch.SLOT``."""
+    wanted = FetchPartition(
+        partition=i32(0),
+        fetch_offset=i64(read.slot),
+        log_start_offset=i64(read.start),
+        partition_max_bytes=i32(read.length),
+    )
+    return _immediate([FetchTopic(topic_id=None, partitions=(wanted,))])
+
+
+def _tail_partition(read: TailRead) -> FetchPartition:
+    return FetchPartition(
+        partition=i32(read.key.partition),
+        current_leader_epoch=i32(read.key.leader_epoch),
+        fetch_offset=i64(read.first_offset),
+        log_start_offset=i64(read.last_offset + 1),
+        partition_max_bytes=i32(read.bytes_max),
+    )
+
+
+def _immediate(topics: Iterable[FetchTopic]) -> FetchRequest:
+    return FetchRequest(max_wait=ms(0), min_bytes=i32(0), topics=tuple(topics), forgotten_topics_data=())

@@ -1,0 +1,100 @@
+"""The API versions that roles send to leader processes. In a rolling upgrade, those may run any earlier release.
+
+- Group and transaction APIs have one fixed version each (``Api``), whatever the client's version. Fetch has two.
+- Gateways forward all other APIs in the client's version. So they offer clients a new version only once the cluster's
+  metadata version shows that every leader serves it (``VERSIONS_SINCE``).
+- A role's own requests do not follow their message class to a newer version (``own_version``).
+
+A test compares these versions with those that each release's leaders serve (tests/golden/messages).
+"""
+
+from enum import IntEnum
+from typing import Final
+
+from kio.static.protocol import Payload
+
+from raylog.model.features import GROUPS_SINCE
+
+
+class Api(IntEnum):
+    """The coordinator APIs: each API key, with the version used between gateways and leaders."""
+
+    version: int
+
+    def __new__(cls, key: int, version: int) -> "Api":
+        api = int.__new__(cls, key)
+        api._value_ = key
+        api.version = version
+        return api
+
+    OFFSET_COMMIT = 8, 9
+    OFFSET_FETCH = 9, 9
+    JOIN_GROUP = 11, 9
+    HEARTBEAT = 12, 4
+    LEAVE_GROUP = 13, 5
+    SYNC_GROUP = 14, 5
+    DESCRIBE_GROUPS = 15, 6
+    LIST_GROUPS = 16, 5
+    INIT_PRODUCER_ID = 22, 5
+    ADD_PARTITIONS_TO_TXN = 24, 5
+    END_TXN = 26, 5
+    WRITE_TXN_MARKERS = 27, 2
+    TXN_OFFSET_COMMIT = 28, 5
+    DELETE_GROUPS = 42, 2
+    OFFSET_DELETE = 47, 0
+    DESCRIBE_PRODUCERS = 61, 0
+    DESCRIBE_TRANSACTIONS = 65, 0
+    LIST_TRANSACTIONS = 66, 1
+    CONSUMER_GROUP_HEARTBEAT = 68, 1
+    CONSUMER_GROUP_DESCRIBE = 69, 1
+    SHARE_GROUP_HEARTBEAT = 76, 1
+    SHARE_GROUP_DESCRIBE = 77, 1
+    SHARE_FETCH = 78, 1
+    STREAMS_GROUP_HEARTBEAT = 88, 1
+    STREAMS_GROUP_DESCRIBE = 89, 1
+    DESCRIBE_SHARE_GROUP_OFFSETS = 90, 1
+    ALTER_SHARE_GROUP_OFFSETS = 91, 0
+    DELETE_SHARE_GROUP_OFFSETS = 92, 0
+    STREAMS_GROUP_TOPOLOGY_DESCRIPTION_UPDATE = 93, 0
+
+
+INTERNAL_VERSIONS: Final[dict[int, int]] = {api: api.version for api in Api}
+SHARE_ACKNOWLEDGE: Final = 79
+NEWER_GROUPS: Final = frozenset([SHARE_ACKNOWLEDGE, *(api for api in Api if api >= Api.CONSUMER_GROUP_HEARTBEAT)])
+"""The API keys of consumer (KIP-848), share and streams groups. The cluster's feature level must be at least
+``features.GROUPS_SINCE`` to use them."""
+
+JOIN_IN_SOURCE: Final = Api.INIT_PRODUCER_ID.version - 1
+"""The InitProducerId version that marks a special request between leader processes. It asks the transaction coordinator
+for the producer id under which to forward a transaction's writes to a link's source cluster."""
+
+FETCH_BY_NAME: Final = 12
+FETCH_BY_ID: Final = 17
+"""The Fetch versions that identify topics by name and by id."""
+
+OWN_VERSIONS_MAX: Final[dict[int, int]] = {
+    0: 13,  # Produce
+    1: FETCH_BY_ID,
+    2: 11,  # ListOffsets
+    21: 2,  # DeleteRecords
+    23: 4,  # OffsetForLeaderEpoch
+    35: 5,  # DescribeLogDirs
+    **INTERNAL_VERSIONS,
+}
+"""By API key, the newest version in which a role sends a request of its own."""
+
+VERSIONS_SINCE: Final[dict[int, dict[int, int]]] = {key: {0: GROUPS_SINCE} for key in NEWER_GROUPS}
+"""By API key and version, the metadata version from which clients may use that version and later ones."""
+
+
+def is_enabled(api_key: int, version: int, metadata_version: int) -> bool:
+    """Return whether gateways may advertise and accept an API version in a cluster with this metadata version."""
+    for first, since in VERSIONS_SINCE.get(api_key, {}).items():
+        if version >= first and metadata_version < since:
+            return False
+    return True
+
+
+def own_version(request: Payload) -> int:
+    """Return the version in which to send a request that does not have to be in a client's version."""
+    return min(request.__version__, OWN_VERSIONS_MAX[request.__api_key__])
