@@ -6,6 +6,7 @@ records, restarting leader processes, and committing offsets.
 
 import errno
 import os
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -47,3 +48,14 @@ def room_on(folder: Path, *, writers: int = 1) -> Room | None:
     except OSError:
         return None
     return Room(free_bytes=found.f_bavail * found.f_frsize, size_bytes=found.f_blocks * found.f_frsize, writers=writers)
+
+
+def write_unless_full(write: Callable[[], None]) -> bool:
+    """Run a blocking write, and return False if it failed because the volume is full."""
+    try:
+        write()
+    except OSError as error:
+        if error.errno not in NO_SPACE:
+            raise
+        return False
+    return True

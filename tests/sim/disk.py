@@ -87,6 +87,7 @@ class SimDisk:
     """One leader's folder, shared by all incarnations of that leader. See ``WalDisk``."""
 
     url = "file:///simulated"
+    is_remote = False
 
     def __init__(self, loop: SimLoop, rng: Random, trace: Trace, *, is_shared: bool) -> None:
         self.loop = loop
@@ -172,6 +173,9 @@ class SimDisk:
         self._owner = record
         self.call_between()
         return True
+
+    def close(self) -> None:
+        """Do nothing, because the folder holds no resources."""
 
     # The interface for the simulation
 

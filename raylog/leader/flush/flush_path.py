@@ -39,6 +39,7 @@ class FlushPath:
             on_cut=wal.cut,
             on_fatal=environment.fail,
         )
+        wal.watch_stalls(self.flusher.set_wal_stalled)
         self.wal_bypass = WalBypass(
             wal, self.flusher, environment.clock, environment.logger, rest_s_min=limits.wal_rest_s_min
         )

@@ -2,7 +2,7 @@
 
 - ``raylog.storage.flush_pace`` lists the rules for when a slot is due.
 - With an object WAL, the events of retention and compaction join the next slot, so they cost a busy leader no PUT.
-- While a file WAL is bypassed, acknowledgements depend on slots, so a faster flush policy applies.
+- While a file WAL is bypassed or stalled, acknowledgements depend on slots, so a faster flush policy applies.
 - If a slot's batches exist only in the WAL, they are read back as soon as they fit in memory. The slot keeps its
   position in the log.
 - Slot writes are pipelined, but their results are applied in order.
@@ -29,6 +29,9 @@ from raylog.storage.stores.object_store import Priority
 from raylog.storage.wals.wal import FlushPolicy
 
 _LOW_LATENCY_POLICY: Final = FlushPolicy(interval_ms=20, max_bytes=16 << 20, immediate=True, early_bytes=16 << 20)
+_STALLED_INTERVAL_MS: Final = 250
+_STALLED_SLOT_DIVISOR: Final = 8
+"""With default settings, a stalled file WAL has the flush interval and the slot size of an object WAL."""
 _MAINTENANCE: Final = (Clean, LogStart, Seal, SegmentPut, Swap, Unseal)
 """The events that change no leadership. They concern only durable records."""
 _MAINTENANCE_WAIT_S_MAX: Final = 1.0
@@ -94,6 +97,8 @@ class Flusher:
         self._events_due_s = math.inf
         self._is_preparing = False
         self._is_paused = False
+        self._is_low_latency = False
+        self._is_wal_stalled = False
         self._is_flushing = False
         self._idle_waiters: list[asyncio.Future[None]] = []
         self._is_stopped = False
@@ -157,8 +162,27 @@ class Flusher:
 
         This has no effect with an object WAL, whose usual policy already flushes promptly.
         """
-        policy = _LOW_LATENCY_POLICY if is_on and not self._usual_policy.immediate else self._usual_policy
-        if policy is not self._policy:
+        self._is_low_latency = is_on and not self._usual_policy.immediate
+        self._choose_policy()
+
+    def set_wal_stalled(self, is_stalled: bool) -> None:
+        """Buffer and flush as for an object WAL while the file WAL is stalled."""
+        self._is_wal_stalled = is_stalled
+        self._buffer.suspend_spilling(is_suspended=is_stalled)
+        self._choose_policy()
+
+    def _choose_policy(self) -> None:
+        policy = self._usual_policy
+        if self._is_low_latency:
+            policy = _LOW_LATENCY_POLICY
+        elif self._is_wal_stalled:
+            policy = FlushPolicy(
+                interval_ms=min(policy.interval_ms, _STALLED_INTERVAL_MS),
+                max_bytes=policy.max_bytes // _STALLED_SLOT_DIVISOR,
+                immediate=True,
+                early_bytes=policy.early_bytes,
+            )
+        if policy != self._policy:
             self._policy = policy
             self._pace = FlushPace(policy)
             self._loop.call_soon(self._tick)

@@ -83,6 +83,7 @@ class WriteBuffer:
         self._rows_max = rows_max
         self._slot_bytes_max = min(slot_bytes_max, max(1, held_bytes_max // 3))
         self._spills = spills
+        self._may_spill = spills
         self._cut: deque[SlotDraft] = deque()
         """Drafts whose slots are being written."""
         self._sealed: deque[SlotDraft] = deque()
@@ -126,9 +127,17 @@ class WriteBuffer:
         With a file or zones WAL, batches need not stay in memory, so the limit is on the amount of metadata instead of
         on bytes. Any positive ``beyond_bytes`` lifts that limit.
         """
-        if self._spills:
-            return self._row_count < self._rows_max or beyond_bytes > 0
+        if self._spills and self._row_count >= self._rows_max and beyond_bytes <= 0:
+            return False
+        if self._may_spill:
+            return True
         return not self.held_bytes or self.held_bytes + size_bytes <= self._held_bytes_max + beyond_bytes
+
+    def suspend_spilling(self, *, is_suspended: bool) -> None:
+        """Keep all new batches in memory, within its limit, while the WAL cannot be read back."""
+        self._may_spill = self._spills and not is_suspended
+        if is_suspended:
+            self.end_draft()
 
     def may_cut(self) -> bool:
         """Return whether there is enough memory to start writing the next slot.
@@ -308,7 +317,7 @@ class WriteBuffer:
     def _begin(self, draft: SlotDraft, lsn: Lsn) -> None:
         draft.first_lsn = lsn
         is_tight = self.held_bytes > 0 and self.held_bytes + self._slot_bytes_max > self._held_bytes_max
-        draft.is_spilled = self._spills and lsn > 0 and (is_tight or self._spilled_waiting > 0)
+        draft.is_spilled = self._may_spill and lsn > 0 and (is_tight or self._spilled_waiting > 0)
         self._spilled_waiting += draft.is_spilled
 
     def _seal(self) -> None:

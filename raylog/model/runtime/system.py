@@ -15,6 +15,7 @@ import errno
 import fcntl
 import os
 import platform
+import re
 import resource
 import select
 import socket
@@ -33,12 +34,14 @@ _select: Any = select
 """Untyped aliases of ``os`` and ``select``, so that the type checker accepts calls that exist on only some systems."""
 
 # Linux's constants. They are the same on x86-64 and Arm.
+_AT_FDCWD, _AT_STATX_FORCE_SYNC = -100, 0x2000
 _CLOCK_BOOTTIME: Final = 7
 _F_ADD_SEALS: Final = 1033
 _F_SEAL_SEAL, _F_SEAL_SHRINK, _F_SEAL_GROW = 1, 2, 4
 _MFD_CLOEXEC, _MFD_ALLOW_SEALING = 1, 2
 _PR_SET_NAME: Final = 15
 _RWF_NOWAIT: Final = 8
+_STATX_BASIC_STATS, _STATX_BYTES = 0x7FF, 256
 _SYNC_FILE_RANGE_WRITE: Final = 2
 
 _MACOS_OPEN_MAX: Final = 10240
@@ -73,6 +76,7 @@ _fallocate: Final = _linux_function("fallocate", _int, _int, _offset, _offset)
 _memfd_create: Final = _linux_function("memfd_create", ctypes.c_char_p, ctypes.c_uint)
 _prctl: Final = _linux_function("prctl", _int, ctypes.c_char_p)
 _preadv2: Final = _linux_function("preadv2", _int, _IoVector, _int, _offset, _int, result_type=ctypes.c_ssize_t)
+_statx: Final = _linux_function("statx", _int, ctypes.c_char_p, _int, ctypes.c_uint, ctypes.c_char_p)
 _sync_file_range: Final = _linux_function("sync_file_range", _int, _offset, _offset, ctypes.c_uint)
 
 
@@ -169,6 +173,28 @@ def read_cached(fd: int, into: memoryview | bytearray, position: int) -> int:
         return os.preadv(fd, [into], position, _RWF_NOWAIT)
     target = (ctypes.c_char * len(into)).from_buffer(into)
     return _preadv2(fd, _IoVector(ctypes.addressof(target), len(into)), 1, position, _RWF_NOWAIT)
+
+
+def mount_table() -> list[tuple[str, str, str]]:
+    """Return each mount's path, type and comma-separated options. Of several at one path, the last is visible."""
+    if _IS_LINUX:  # some versions of psutil access every mount, and so hang on any unavailable server
+        rows = [line.split(" ") for line in os.fsdecode(Path("/proc/self/mounts").read_bytes()).split("\n") if line]
+        return [(re.sub(r"\\([0-7]{3})", lambda code: chr(int(code[1], 8)), row[1]), row[2], row[3]) for row in rows]
+    import psutil
+
+    return [(each.mountpoint, each.fstype, each.opts) for each in psutil.disk_partitions(all=True)]
+
+
+def refresh_attributes(path: Path) -> None:
+    """Make a network file system fetch the attributes of a file or folder from its server. Without ``statx``, this
+    opens the path, which has the same effect unless the mount has the option ``nocto``."""
+    try:
+        result = ctypes.create_string_buffer(_STATX_BYTES)
+        _statx(_AT_FDCWD, os.fsencode(path), _AT_STATX_FORCE_SYNC, _STATX_BASIC_STATS, result)
+    except OSError as error:
+        if error.errno not in (errno.ENOSYS, errno.EPERM, errno.EINVAL):
+            raise
+        os.close(os.open(path, os.O_RDONLY | os.O_CLOEXEC))
 
 
 def create_shared_memory(name: str, size_bytes: int) -> int:

@@ -15,13 +15,14 @@ from itertools import count
 from pathlib import Path
 
 from raylog.model.runtime import system
+from raylog.storage.mounts import is_deleted_file
 
 _LOCK_SUFFIX = ".lock"
 
 
-def read_range(path: Path, start: int, length: int | None) -> bytes:
+def read_range(path: Path, start: int, length: int | None, flags: int = 0) -> bytes:
     """Read ``length`` bytes from ``start``, or to the end of the file if ``length`` is None."""
-    fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC | flags)
     try:
         status = os.fstat(fd)
         if not stat.S_ISREG(status.st_mode):
@@ -95,9 +96,12 @@ class TempFolder:
         self._path = path
         self._owner = ""
         self._lock_fd = -1
+        self._flags = os.O_RDWR | os.O_CLOEXEC
         self._numbers = count(1)
 
-    def open(self) -> None:
+    def open(self, flags: int = 0) -> None:
+        """Take this process's lock. ``flags`` are added whenever a lock file is opened."""
+        self._flags |= flags
         self._path.mkdir(parents=True, exist_ok=True)
         self._owner = secrets.token_hex(8)
         lock = self._lock_path(self._owner)
@@ -139,7 +143,7 @@ class TempFolder:
         return self._path / f"{owner}{_LOCK_SUFFIX}"
 
     def _try_take(self, lock: Path) -> bool:
-        fd = os.open(lock, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
+        fd = os.open(lock, self._flags | os.O_CREAT, 0o644)
         fcntl.flock(fd, fcntl.LOCK_EX)
         if _is_file_at(fd, lock):
             self._lock_fd = fd
@@ -148,11 +152,11 @@ class TempFolder:
         return False
 
     def _sweep(self) -> None:
-        names = os.listdir(self._path)
+        names = [name for name in os.listdir(self._path) if not is_deleted_file(name)]
         for owner in {name.partition(".")[0] for name in names} - {self._owner}:
             lock = self._lock_path(owner)
             try:
-                fd = os.open(lock, os.O_RDWR | os.O_CLOEXEC)
+                fd = os.open(lock, self._flags)
             except FileNotFoundError:
                 fd = -1  # The owner has closed the store, or another sweeper died halfway.
             try:

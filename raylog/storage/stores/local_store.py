@@ -15,6 +15,9 @@ Blocking calls run in a small thread pool. A cancelled call may still take effec
 afterwards. Small ranges in the page cache are read on the event loop, because switching threads would double their
 cost.
 
+On a network mount, no call runs on the event loop. An NFS client caches names, even missing ones, so each lookup and
+listing first asks the server whether the folder has changed.
+
 No key may be the folder of another (``a`` and ``a/b``), because a file cannot also be a folder.
 """
 
@@ -24,7 +27,7 @@ import errno
 import os
 import stat
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from itertools import islice
 from pathlib import Path
 from typing import Final, TypeVar
@@ -35,6 +38,7 @@ from raylog.model.runtime import system
 from raylog.model.runtime.buffers import Buffer, total_bytes
 from raylog.protocol.gather import FileRange, OpenFile
 from raylog.storage.disk_room import NO_SPACE, Room, room_on
+from raylog.storage.mounts import NetworkMount, is_deleted_file, network_mount, refresh_folder, refresh_listing
 from raylog.storage.stores.durable_writer import DurableWriter
 from raylog.storage.stores.local_files import (
     TempFolder,
@@ -213,6 +217,10 @@ class LocalStore:
         self._folders: set[Path] = set()
         self._unsynced: set[Path] = set()
         """Objects whose directory entries this process created but failed to sync."""
+        self._mount: NetworkMount | None = None
+        self._direct_flag = 0
+        self._room: Room | None = None
+        self._measuring: Future[None] | None = None
 
     @classmethod
     async def open(cls, root: Path, *, threads: int = 8, is_direct: bool = False) -> "LocalStore":
@@ -259,7 +267,7 @@ class LocalStore:
         folder, _, _ = prefix.rpartition("/")
         if folder and not is_key(folder):
             return
-        walk = _walk(self._root / folder, f"{folder}/" if folder else "", prefix, start_after)
+        walk = _walk(self._root / folder, f"{folder}/" if folder else "", prefix, start_after, is_nfs=self._is_nfs)
         while chunk := await self._run(lambda: list(islice(walk, _LIST_CHUNK))):
             for meta in chunk:
                 yield meta
@@ -268,12 +276,34 @@ class LocalStore:
         await self._run(lambda: self._delete(keys))
 
     def room(self) -> Room | None:
-        return room_on(self._root, writers=self._temp.writers())
+        """Return the free space. On a network mount, return the last measurement, and start the next in a thread."""
+        if self._mount is None:
+            return room_on(self._root, writers=self._temp.writers())
+        if self._measuring is None or self._measuring.done():
+            with contextlib.suppress(RuntimeError):  # the store is closed
+                self._measuring = self._threads.submit(self._measure_room)
+        return self._room
+
+    def _measure_room(self) -> None:
+        self._room = room_on(self._root, writers=self._temp.writers()) or self._room
+
+    @property
+    def _is_nfs(self) -> bool:
+        return self._mount is not None and self._mount.is_nfs
+
+    def _refreshed(self, path: Path) -> Path:
+        """Return ``path``, after discarding what an NFS client has cached about it if that is outdated."""
+        if self._is_nfs:
+            refresh_folder(path.parent)
+        return path
 
     async def close(self) -> None:
         if self._files is not None:
             self._files.close_unused()
-        await asyncio.to_thread(self._threads.shutdown)
+        await asyncio.to_thread(self._close)
+
+    def _close(self) -> None:
+        self._threads.shutdown()
         self._temp.close()
 
     async def _put(self, key: str, body: Sequence[Buffer], *, overwrite: bool) -> None:
@@ -302,8 +332,12 @@ class LocalStore:
             # Sync from the deepest existing ancestor, so that the new bucket's own directory entry is durable too.
             existing = next(parent for parent in self._root.parents if parent.exists())
             make_durable_folder(existing, self._root)
-        self._temp.open()
-        if self._temp.supports_cached_reads():
+        self._mount = network_mount(self._root)
+        self._direct_flag = 0 if self._mount is None else self._mount.direct_flag
+        self._temp.open(self._direct_flag)
+        if self._mount is not None:
+            self._measure_room()
+        elif self._temp.supports_cached_reads():
             self._scratch = memoryview(bytearray(_INLINE_READ_BYTES_MAX))
             self._files = FileRanges()
 
@@ -315,7 +349,7 @@ class LocalStore:
 
     def _put_now(self, key: str, body: Sequence[Buffer], *, overwrite: bool, past_cache: bool) -> None:
         path = self._path(key)
-        if overwrite or not path.exists():
+        if overwrite or not self._refreshed(path).exists():
             with contextlib.suppress(FileExistsError):  # created since the check
                 self._write(path, body, overwrite=overwrite, past_cache=past_cache)
                 return
@@ -379,7 +413,7 @@ class LocalStore:
 
         def read() -> bytes:
             try:
-                return read_range(path, start, length)
+                return read_range(self._refreshed(path), start, length, self._direct_flag)
             except (FileNotFoundError, IsADirectoryError, NotADirectoryError) as error:
                 raise NotFoundError(f"There is no object {key}.") from error
 
@@ -387,7 +421,7 @@ class LocalStore:
 
     def _head(self, key: str) -> ObjectMeta:
         try:
-            status = self._path(key).stat()
+            status = self._refreshed(self._path(key)).stat()
         except (FileNotFoundError, NotADirectoryError) as error:
             raise NotFoundError(f"There is no object {key}.") from error
         if not stat.S_ISREG(status.st_mode):
@@ -398,6 +432,8 @@ class LocalStore:
         folders = set()
         for key in keys:
             path = self._path(key)
+            if path.parent not in folders:
+                self._refreshed(path)
             with contextlib.suppress(FileNotFoundError, NotADirectoryError):
                 path.unlink()
             folders.add(path.parent)  # even if it was gone: an earlier attempt may not have synced that
@@ -406,14 +442,17 @@ class LocalStore:
                 sync_folder(folder)
 
 
-def _walk(folder: Path, folder_key: str, prefix: str, start_after: str) -> Iterator[ObjectMeta]:
+def _walk(folder: Path, folder_key: str, prefix: str, start_after: str, *, is_nfs: bool) -> Iterator[ObjectMeta]:
     """Yield the objects under ``folder`` in key order. A subfolder sorts with a trailing slash, as its objects' keys
     do."""
     try:
+        if is_nfs:
+            refresh_listing(folder)
         with os.scandir(folder) as entries:
             children = sorted(
                 (f"{folder_key}{entry.name}/" if entry.is_dir() else f"{folder_key}{entry.name}", entry)
                 for entry in entries
+                if not is_deleted_file(entry.name)
             )
     except (FileNotFoundError, NotADirectoryError):
         return
@@ -421,7 +460,7 @@ def _walk(folder: Path, folder_key: str, prefix: str, start_after: str) -> Itera
         if key.endswith("/"):
             skipped = key < start_after and not start_after.startswith(key)
             if not skipped and key != f"{TEMP_FOLDER}/" and (key.startswith(prefix) or prefix.startswith(key)):
-                yield from _walk(Path(entry.path), key, prefix, start_after)
+                yield from _walk(Path(entry.path), key, prefix, start_after, is_nfs=is_nfs)
         elif key.startswith(prefix) and key > start_after:
             try:
                 status = entry.stat()

@@ -36,6 +36,10 @@ If the bucket is on the same disk, the leader may *bypass* the WAL to avoid writ
 become durable with their slots, which leaves a gap in the WAL's LSNs. Recovery stops at a gap, so the writer wipes or
 deletes all its segments before it begins a new one. That also erases the cuts in their headers, so it writes a claim
 before the bypass starts. Without the cuts, late entries from a fenced writer would be recovered.
+
+On a network mount, no call runs on the event loop, and the WAL may *stall* (``wal_stall``). Flushed entries then leave
+the queue unwritten, which makes the same kind of gap. A stall comes without warning, so the writer stores its claim
+during recovery. A commit that finds the server full is written again until it succeeds, and so becomes a stall.
 """
 
 import asyncio
@@ -51,6 +55,8 @@ from raylog.model.ids import LeaderId, LogEpoch, Lsn
 from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.clock import Clock
 from raylog.model.runtime.logs import RoleLogger, fields, role_logger
+from raylog.model.runtime.tasks import start_background
+from raylog.storage.disk_room import write_unless_full
 from raylog.storage.wals.wal import NO_BUCKETS, FlushPolicy
 from raylog.storage.wals.wal_disk import WalDisk, aside
 from raylog.storage.wals.wal_entry import WalEntry
@@ -60,10 +66,14 @@ from raylog.storage.wals.wal_owner import Claimant, Ownership
 from raylog.storage.wals.wal_pool import Offload, SegmentPool, segment_name
 from raylog.storage.wals.wal_recovery import Leftovers, OldEpoch, find_leftovers, read_segment, replay
 from raylog.storage.wals.wal_segments import SegmentLog, Write, read_windows
+from raylog.storage.wals.wal_stall import StallWatch
 
 _SMOOTHING: Final = 0.1
 _TRIAL_SECONDS: Final = 0.25
 """The interval between trial inline commits while commits normally run in a worker thread."""
+_FULL_RETRY_S: Final = 1.0
+_CLOSE_S_MAX: Final = 2.0
+"""How long ``close`` waits for a file server. The files are then closed in the background."""
 
 _GIVEN_UP = aside("given-up")
 """Records that the fence file was empty. Like all files that are set aside, it is removed after recovery."""
@@ -103,11 +113,12 @@ class FileWal:
         flush_policy: FlushPolicy,
         clock: Clock,
         offload: Offload,
-        shares_disk: bool = False,
+        shares_disk: bool | Callable[[], bool] = False,
         has_room: Callable[[int], bool] = lambda _: True,
     ) -> None:
         """``shares_disk`` means that the bucket is on the same disk as the WAL, so each record is written to that disk
-        twice. ``has_room`` returns whether the disk has a given number of bytes free beyond its reserve."""
+        twice. ``has_room`` returns whether the disk has a given number of bytes free beyond its reserve. Functions
+        passed for either run in a worker thread."""
         self.flush_policy = flush_policy
         self._name = name
         self._leader_id = leader_id
@@ -117,7 +128,8 @@ class FileWal:
         self._offload = offload
         self._location = DiskLocation(name, disk, leader_id, offload)
         self._ownership: Ownership | None = None
-        self._shares_disk = shares_disk
+        self._find_shares_disk = shares_disk
+        self._shares_disk = False
         self._disk_has_room = has_room
         self._log: RoleLogger = role_logger("wal", leader=leader_id, wal=name)
         self._epoch = LogEpoch(0)
@@ -149,6 +161,10 @@ class FileWal:
         self._should_bypass = False
         self._is_bypassed = False
         """Whether the WAL is currently bypassed. This changes only between commits."""
+        self._stall = StallWatch(clock, self._log)
+        self._dropped_lsn = Lsn(0)
+        """The LSN of the last entry that left the queue unwritten, because it was already flushed."""
+        self._shutdown: asyncio.Task[None] | None = None
         self._fence_page = b""
         """The content of the fence file when this writer last found its own epoch to be the highest."""
         self._failed = False
@@ -198,6 +214,8 @@ class FileWal:
                 self._disk.create(_GIVEN_UP, 1).close()
         elif expected:
             raise self._no_folder()
+        shares_disk = self._find_shares_disk
+        self._shares_disk = shares_disk if isinstance(shares_disk, bool) else shares_disk()
         started = self._clock.monotonic()
         self._disk.write_fence(*encode_fence_mark(self._leader_id, epoch))
         self.commit_seconds = self._clock.monotonic() - started
@@ -234,8 +252,21 @@ class FileWal:
             asides = self._leftovers.aside_names
             await self._offload(lambda: self._disk.remove(asides))  # the disk may be full
             await self._claim(cuts)
+        await self._prepare_for_stalls(cuts)
         await self._offload(lambda: self._check_not_above(self._epoch, self._disk.read_fence()))
         self._cuts = cuts
+
+    async def _prepare_for_stalls(self, cuts: Mapping[LogEpoch, Lsn]) -> None:
+        """Write the claim on a network mount. A full volume postpones that, so that the leader can still start."""
+        if self._disk.is_remote and not self._has_claim:
+            self._has_claim = await self._offload(partial(write_unless_full, partial(self._write_claim, cuts)))
+
+    @property
+    def _handles_stalls(self) -> bool:
+        return self._has_claim and self._disk.is_remote
+
+    def watch_stalls(self, on_change: Callable[[bool], None]) -> None:
+        self._stall.on_change = on_change
 
     async def _claim(self, cuts: Mapping[LogEpoch, Lsn]) -> None:
         """Make the result of WAL recovery durable, so that every later writer recovers exactly the same entries.
@@ -252,6 +283,9 @@ class FileWal:
         try:
             segment.write([header.encode()], 0)
             segment.sync()
+        except OSError:
+            self._disk.remove([segment.name])  # so that a retry can create it
+            raise
         finally:
             segment.close()
 
@@ -312,7 +346,7 @@ class FileWal:
         if self._is_bypassed:
             # A request may be larger than the limit.
             return self._queued_bytes < self._limits.resting_bytes_max + beyond_bytes
-        if self._queued_bytes + size_bytes <= self._segments.free_bytes + beyond_bytes:
+        if self._stall.is_stalled or self._queued_bytes + size_bytes <= self._segments.free_bytes + beyond_bytes:
             return True
         return self._segments.is_empty and not self._queue
 
@@ -334,6 +368,9 @@ class FileWal:
         if self._failed:
             return
         self._flushed_lsn = lsn
+        if self._handles_stalls and (self._stall.is_overdue or self._queued_bytes > self._limits.resting_bytes_max):
+            self._drop_flushed(lsn)
+            self._work.set()
         self._trim_flushed()
         self._acknowledge(lsn)
 
@@ -351,11 +388,16 @@ class FileWal:
             self._skip_flushed(self._flushed_lsn)
         self._segments.trim(Lsn(min(self._flushed_lsn, self._synced_lsn)))
 
-    def _skip_flushed(self, lsn: Lsn) -> None:
+    def _drop_flushed(self, lsn: Lsn) -> None:
         """Drop the queued entries up to ``lsn`` without writing them, because they are already in durable slots."""
-        assert self._segments is not None
         while self._queue and self._queue[0].lsn <= lsn:
+            self._dropped_lsn = self._queue[0].lsn
             self._queued_bytes -= entry_bytes(self._queue.popleft())
+
+    def _skip_flushed(self, lsn: Lsn) -> None:
+        """Continue the WAL after the flushed entry ``lsn``, which leaves a gap. No commit may be in flight."""
+        assert self._segments is not None
+        self._drop_flushed(lsn)
         if lsn > self._synced_lsn:
             self._segments.mark_gap()
             self._set_synced(lsn)
@@ -365,6 +407,17 @@ class FileWal:
         self._work.set()
 
     async def close(self) -> None:
+        if not self._disk.is_remote:
+            await self._shut_down()
+            return
+        if self._shutdown is None:
+            self._shutdown = start_background(self._shut_down())
+        await asyncio.wait([self._shutdown], timeout=_CLOSE_S_MAX)
+        self._failed = True  # a commit that completes later must not be acknowledged
+        self._stall.stop()
+        self._work.set()
+
+    async def _shut_down(self) -> None:
         self._closing = True
         self.set_bypass(is_on=False)
         pool_task, commit_task = self._tasks if self._tasks else (None, None)
@@ -375,7 +428,14 @@ class FileWal:
             self._pool.close()
         if pool_task is not None:
             await pool_task
+        if self._disk.is_remote:
+            await asyncio.get_running_loop().run_in_executor(None, self._close_files)
+        else:
+            self._close_files()
+
+    def _close_files(self) -> None:
         self._offload.close()
+        self._disk.close()
         if self._segments is not None and self._pool is not None:
             self._segments.close()
             self._pool.close_files()
@@ -392,6 +452,7 @@ class FileWal:
         if self._failed:
             return
         self._failed = True
+        self._stall.stop()
         self._queue.clear()
         self._queued_bytes = 0
         self._work.set()
@@ -409,10 +470,17 @@ class FileWal:
         while not self._failed:
             if self._should_bypass is not self._is_bypassed:
                 await self._switch_bypass()
+            if self._dropped_lsn > self._synced_lsn:
+                self._skip_flushed(self._flushed_lsn)
+                self._trim_flushed()
             last_lsn = self._place_group() if self._queue and not self._is_bypassed else None
             if last_lsn is None:
                 if self._closing and not (self._queue and self._expects_free_segment()):
                     return
+                if self._is_bypassed:
+                    self._stall.stop()
+                elif self._queue and self._handles_stalls:
+                    self._stall.waiting_for_segment()
                 self._work.clear()
                 await self._work.wait()
                 continue
@@ -453,7 +521,10 @@ class FileWal:
         assert self._segments is not None
         writes = self._segments.take_writes()
         started = self._clock.monotonic()
-        if self._is_inline(started, sum([write.size_bytes for write in writes])):
+        if self._disk.is_remote:
+            if not await self._commit_remotely(writes, last_lsn):
+                return
+        elif self._is_inline(started, sum([write.size_bytes for write in writes])):
             self._write_and_check_fence(writes)
             self._record_commit_time(started, self._clock.monotonic())
         else:
@@ -464,6 +535,23 @@ class FileWal:
         self._set_synced(last_lsn)
         self._trim_flushed()
         self._acknowledge(last_lsn)
+
+    async def _commit_remotely(self, writes: list[Write], last_lsn: Lsn) -> bool:
+        """Commit to a file server, retrying while it is full. Return False if the WAL has stopped meanwhile."""
+        assert self._cuts is not None
+        await self._prepare_for_stalls(self._cuts)
+        if self._handles_stalls:
+            self._stall.expect_progress()
+        is_reported = False
+        while not await self._offload(partial(write_unless_full, partial(self._write_and_check_fence, writes))):
+            if not is_reported:
+                self._log.warning("the WAL's volume is full: commits are waiting for free space")
+                is_reported = True
+            await self._clock.sleep(_FULL_RETRY_S)
+            if self._failed:
+                return False
+        self._stall.committed(has_backlog=self._dropped_lsn > last_lsn or self.waiting_commits >= 1)
+        return not self._failed
 
     def _set_synced(self, lsn: Lsn) -> None:
         self._synced_lsn = lsn

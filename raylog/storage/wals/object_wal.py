@@ -83,5 +83,8 @@ class ObjectWal:
     def set_bypass(self, *, is_on: bool) -> None:
         raise AssertionError("an object WAL cannot be bypassed: it writes nothing but slots")
 
+    def watch_stalls(self, on_change: Callable[[bool], None]) -> None:
+        """Do nothing, because this WAL has no file server."""
+
     async def close(self) -> None:
         """Do nothing, because the leader flushes its last slot itself."""

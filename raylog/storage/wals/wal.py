@@ -7,8 +7,8 @@ calls back when entries are durable:
 
 - ``ObjectWal``: an entry is durable once it is flushed. Nothing else is written.
 - ``FileWal``: an entry is durable once its group commit's ``fdatasync`` has returned and the fence file still shows
-  this writer's epoch. Flushed segments are trimmed. While the WAL is bypassed, entries become durable only when they
-  are flushed.
+  this writer's epoch. Flushed segments are trimmed. While the WAL is bypassed or stalled, entries become durable only
+  when they are flushed.
 - ``ZoneWal``: an entry is durable once a majority of the WAL's buckets store it. Flushed entries are deleted.
 """
 
@@ -164,6 +164,14 @@ class Wal(Protocol):
     def set_bypass(self, *, is_on: bool) -> None:
         """Start or stop bypassing the WAL, after the current commit. A bypassed WAL writes nothing, so entries become
         durable only when they are flushed."""
+        ...
+
+    def watch_stalls(self, on_change: Callable[[bool], None]) -> None:
+        """Call ``on_change(True)`` when the WAL's file server stalls, and ``on_change(False)`` once it has recovered.
+
+        During a stall, entries become durable only when they are flushed, and ``read_back`` hangs. ``has_room`` sets no
+        limit then, so the caller must keep new entries in memory and limit their size.
+        """
         ...
 
     async def close(self) -> None:

@@ -135,7 +135,7 @@ def open_wal(
         flush_policy=wal_class.flush_policy,
         clock=clock,
         offload=ThreadOffload(f"wal-{leader_id}"),
-        shares_disk=bucket is not None and _are_on_one_disk(bucket, wal_class.mount),
+        shares_disk=bucket is not None and partial(_are_on_one_disk, bucket, wal_class.mount),
         has_room=partial(_has_room, wal_class.mount),
     )
 

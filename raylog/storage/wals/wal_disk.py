@@ -5,8 +5,8 @@ Every implementation follows these rules:
 
 - When ``create``, ``write_fence`` or ``write_owner`` returns, the file, its length and its name are durable.
 - Until ``sync`` has returned, writes may be lost, partially and in any order.
-- ``read_fence`` reopens the file each time, because NFS shows other machines' writes only on open (close-to-open
-  consistency).
+- ``read_fence``, ``names`` and ``open`` show everything that other machines have made durable. On NFS, they bypass the
+  client's caches, whatever the mount's options. Other file systems must show such changes when a file is opened.
 - Calls block, may run in a worker thread, and raise ``OSError``.
 """
 
@@ -21,8 +21,10 @@ from typing import Protocol
 
 from raylog.model.runtime import system
 from raylog.model.runtime.buffers import Buffer
-from raylog.storage.gathered_write import write_at
-from raylog.storage.stores.local_files import read_at, sync_folder
+from raylog.storage.gathered_write import write_at, write_piece
+from raylog.storage.mounts import is_deleted_file, network_mount, refresh_folder, refresh_listing
+from raylog.storage.stores.local_files import read_at, read_range, sync_folder
+from raylog.storage.wals.wal_fence import OpenFence
 from raylog.storage.wals.wal_format import FENCE_BYTES
 
 FENCE_NAME = "fence"
@@ -55,6 +57,8 @@ class WalDisk(Protocol):
     url: str
     """The URL of the mount."""
     folder: Path
+    is_remote: bool
+    """Whether the folder may be on a network mount, where any call can hang. It is exact after ``exists``."""
 
     def exists(self) -> bool:
         """Return whether a WAL has ever been opened in this folder."""
@@ -95,6 +99,10 @@ class WalDisk(Protocol):
     def write_owner(self, record: bytes, *, replace: bool) -> bool:
         """Atomically record which cluster owns this WAL folder, creating the folder if necessary. Return False if a
         record exists and ``replace`` is false."""
+        ...
+
+    def close(self) -> None:
+        """Close the fence file, if ``write_fence`` has left it open."""
         ...
 
 
@@ -151,6 +159,16 @@ class _SegmentOnDisk(PosixSegment):
             return blocks[skipped_bytes : min(done, wanted_bytes)]
 
 
+class _SegmentOnNfs(PosixSegment):
+    """A WAL file on NFS, opened with O_DIRECT."""
+
+    __slots__ = ()
+
+    def write(self, buffers: Sequence[Buffer], position: int) -> None:
+        # The client would send a WRITE for each buffer, and then a COMMIT. A single WRITE is synced by the server.
+        write_piece(self._fd, [memoryview(b"".join(buffers))], position)
+
+
 class PosixDisk:
     """Implements ``WalDisk`` in the folder ``{mount}/{name}``. The mount is never created, because its absence means
     that the volume is missing."""
@@ -161,28 +179,56 @@ class PosixDisk:
         self._fence = self.folder / FENCE_NAME
         self._owner = self.folder / _OWNER_NAME
         self.url = mount.absolute().as_uri()
+        self.is_remote = True
+        self._direct_flag: int | None = None
+        self._open_fence: OpenFence | None = None
+
+    def _inspect_mount(self) -> int:
+        """Determine the kind of mount, and return ``_nfs_flag``. Each attempt to open the WAL repeats this, because the
+        volume may be mounted late."""
+        found = network_mount(self.folder)
+        self.is_remote = found is not None
+        self._direct_flag = 0 if found is None else found.direct_flag
+        if self._direct_flag:
+            refresh_folder(self.mount)
+            refresh_folder(self.folder)
+        return self._direct_flag
+
+    @property
+    def _nfs_flag(self) -> int:
+        """O_DIRECT on NFS, and otherwise 0."""
+        return self._inspect_mount() if self._direct_flag is None else self._direct_flag
 
     def exists(self) -> bool:
+        self._inspect_mount()
         if not self.mount.is_dir():
             raise FileNotFoundError(errno.ENOENT, "the WAL's mount does not exist", str(self.mount))
         return self._fence.exists()
 
     def names(self) -> list[str]:
-        return sorted(name for name in os.listdir(self.folder) if name not in (FENCE_NAME, _OWNER_NAME))
+        if self._nfs_flag:
+            refresh_listing(self.folder)
+        names = sorted(os.listdir(self.folder))
+        return [name for name in names if not (name.startswith((FENCE_NAME, _OWNER_NAME)) or is_deleted_file(name))]
 
     def create(self, name: str, size_bytes: int) -> PosixSegment:
         path = self.folder / name
-        fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o644)
+        fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC | self._nfs_flag, 0o644)
         try:
-            system.allocate(fd, size_bytes)
-            _fill_with_zeros(fd, size_bytes)
+            if self._nfs_flag:
+                # Zeros would use the server's throughput, and reserve nothing if it compresses or copies on write.
+                system.try_to_allocate(fd, size_bytes)
+                os.ftruncate(fd, size_bytes)
+            else:
+                system.allocate(fd, size_bytes)
+                _fill_with_zeros(fd, size_bytes)
             system.sync_file(fd)
             sync_folder(self.folder)
         except OSError:
             os.close(fd)
             path.unlink()
             raise
-        return PosixSegment(fd, name)
+        return _SegmentOnNfs(fd, name) if self._nfs_flag else PosixSegment(fd, name)
 
     def open(self, name: str) -> PosixSegment:
         # Data that a crashed process left in the page cache must be synced before recovery relies on it. After a failed
@@ -190,6 +236,8 @@ class PosixDisk:
         # evicted from the cache instead, which takes milliseconds.
         path, flags = self.folder / name, os.O_RDWR | os.O_CLOEXEC
         kind: type[PosixSegment] = _SegmentOnDisk
+        if self._nfs_flag:
+            system.refresh_attributes(path)  # the cached length may be from the file's creation
         try:
             fd = os.open(path, flags | system.direct_io_flag())
         except OSError as error:
@@ -216,7 +264,9 @@ class PosixDisk:
         sync_folder(self.folder)
 
     def read_fence(self) -> bytes:
-        fd = os.open(self._fence, os.O_RDONLY | os.O_CLOEXEC)
+        if self._open_fence is not None:
+            return self._open_fence.read()
+        fd = os.open(self._fence, os.O_RDONLY | os.O_CLOEXEC | self._nfs_flag)
         try:
             return os.pread(fd, FENCE_BYTES, 0)
         finally:
@@ -227,10 +277,15 @@ class PosixDisk:
         # are not recreated, because another new writer may be using them. That is safe: their names go through the file
         # system's journal, which stops working after a failure.
         self.folder.mkdir(exist_ok=True)
+        self.close()
+        is_new = not self._fence.exists()
         # O_DSYNC also keeps an NFS client from extending the write to the whole page, which would overwrite another
         # machine's mark.
-        fd = os.open(self._fence, os.O_WRONLY | os.O_CREAT | os.O_DSYNC | os.O_CLOEXEC, 0o644)
+        fd = os.open(self._fence, os.O_WRONLY | os.O_CREAT | os.O_DSYNC | os.O_CLOEXEC | self._nfs_flag, 0o644)
         try:
+            if self._nfs_flag:
+                self._open_fence = OpenFence(self._fence, self._nfs_flag)
+                self._open_fence.register(is_new=is_new)
             os.pwrite(fd, mark, position)
             system.sync_file(fd)
         finally:
@@ -240,7 +295,7 @@ class PosixDisk:
 
     def read_owner(self) -> bytes | None:
         try:
-            return self._owner.read_bytes()
+            return read_range(self._owner, 0, None, self._inspect_mount())
         except FileNotFoundError:
             return None
 
@@ -261,6 +316,11 @@ class PosixDisk:
         sync_folder(self.folder)
         sync_folder(self.mount)
         return True
+
+    def close(self) -> None:
+        fence, self._open_fence = self._open_fence, None
+        if fence is not None:
+            fence.close()
 
 
 def _link_if_absent(draft: Path, path: Path) -> bool:

@@ -27,7 +27,7 @@ from typing import Protocol, TypeVar
 from raylog.model.ids import LogEpoch
 from raylog.model.runtime.clock import Clock
 from raylog.model.runtime.logs import RoleLogger, fields
-from raylog.storage.disk_room import NO_SPACE
+from raylog.storage.disk_room import NO_SPACE, write_unless_full
 from raylog.storage.wals.wal_disk import SegmentFile, WalDisk
 from raylog.storage.wals.wal_format import HEADER_ALIGNMENT_BYTES
 
@@ -233,9 +233,10 @@ class SegmentPool:
         is_kept = len(self._spares) < self._spares_max and segment.size_bytes == self._segment_bytes
         if not is_kept or (self._spares and not await self._offload(lambda: self._has_room(0))):
             await self._remove([segment])
-        else:
-            await self._offload(lambda: _wipe(segment))
+        elif await self._offload(partial(write_unless_full, partial(_wipe, segment))):
             self._keep(segment)
+        else:  # a volume that copies on write needs free space even to overwrite
+            await self._remove([segment])
         self._is_wiping = False
         self._on_space_freed()
 
@@ -247,11 +248,13 @@ class SegmentPool:
             await self._remove(unused)
 
     async def _remove(self, segments: Sequence[SegmentFile]) -> None:
-        names = [segment.name for segment in segments]
-        for segment in segments:
-            self._made_bytes -= segment.size_bytes
-            segment.close()
-        await self._offload(lambda: self._disk.remove(names))
+        def close_and_remove() -> None:
+            for segment in segments:
+                segment.close()
+            self._disk.remove([segment.name for segment in segments])
+
+        self._made_bytes -= sum(segment.size_bytes for segment in segments)
+        await self._offload(close_and_remove)
         self._on_space_freed()
 
     def _check_unused_spares(self) -> None:

@@ -257,6 +257,9 @@ class ZoneWal:
     def set_bypass(self, *, is_on: bool) -> None:
         raise AssertionError("a zones WAL cannot be bypassed: it shares no disk with the bucket")
 
+    def watch_stalls(self, on_change: Callable[[bool], None]) -> None:
+        """Do nothing, because this WAL has no file server."""
+
     async def close(self) -> None:
         while self._sender is not None and self._waiting and self._failure is None:
             await self._progress.wait()

@@ -69,6 +69,7 @@ class CrashDisk:
     """A WalDisk in memory whose power fails at the ``crash_at``-th write, sync, creation or removal."""
 
     url = "file:///crashing"
+    is_remote = False
 
     def __init__(self) -> None:
         self.files: dict[str, DiskFile] = {}
@@ -122,6 +123,9 @@ class CrashDisk:
         self.fence = self.fence or DiskFile(FENCE_BYTES)
         self.fence.write(mark, position)
         self.fence.sync()
+
+    def close(self) -> None:
+        pass
 
 
 class CrashSegment:
