@@ -266,8 +266,9 @@ def check_store(config: ClusterConfig, *, is_alone: bool = False) -> None:
     from raylog.bucket.parent_link import check_parent_link
     from raylog.bucket.wal_owners import check_wals
     from raylog.model.limits import Limits
+    from raylog.storage.mounts import check_bucket_mount
     from raylog.storage.stores.store_selftest import self_test
-    from raylog.storage.stores.store_url import open_store
+    from raylog.storage.stores.store_url import local_folder, open_store
     from raylog.storage.wals.wal_class import check_buckets
 
     clock, rng, limits = SystemClock(), system_random(), Limits.from_mapping(config.limits)
@@ -285,4 +286,6 @@ def check_store(config: ClusterConfig, *, is_alone: bool = False) -> None:
                 await check_standby(store, config.follow, clock=clock, rng=rng, limits=limits)
             await repair_backup(store, clock=clock, rng=rng, limits=limits.log)
 
+    if (folder := local_folder(config.store)) is not None:
+        check_bucket_mount(folder)
     asyncio.run(check())

@@ -2,11 +2,23 @@
 
 from dataclasses import replace
 
-from raylog.doctor.checks import branches, bucket, clients, failures, nodes, partitions, standby, tables, topics, zones
+from raylog.doctor.checks import (
+    branches,
+    bucket,
+    bucket_mount,
+    clients,
+    failures,
+    nodes,
+    partitions,
+    standby,
+    tables,
+    topics,
+    zones,
+)
 from raylog.doctor.facts import BucketFacts, ClusterFacts
 from raylog.doctor.findings import Finding, Severity, registered
 
-SUBJECTS = (failures, partitions, clients, zones, nodes, topics, tables, standby, bucket, branches)
+SUBJECTS = (failures, partitions, clients, zones, nodes, topics, tables, standby, bucket, bucket_mount, branches)
 """The modules that define checks. Importing one registers its checks. Findings of one severity are in this order."""
 
 

@@ -13,6 +13,7 @@ from raylog.doctor.findings import command
 from raylog.doctor.zone_advice import ZoneCost
 from raylog.model.config import HostPort
 from raylog.model.load import Producer
+from raylog.storage.mounts import NetworkMount
 from raylog.storage.stores.bucket_settings import BucketSettings
 
 PROBE_PREFIX: Final = "raylog-probe-"
@@ -125,6 +126,8 @@ class BucketFacts:
     """The free disk space, if the bucket is a local folder."""
     size_bytes: int = 0
     """The total size of the disk, if the bucket is a local folder."""
+    mount: NetworkMount | None = None
+    """The network mount that contains the bucket, if it is a folder on one."""
     unseen: Sequence[str] = ()
     """A message for each fact that could not be gathered, with the reason."""
 

@@ -11,7 +11,9 @@ from pathlib import Path
 from typing import Final
 
 from raylog.model.runtime import system
+from raylog.model.runtime.logs import role_logger
 
+_LOG: Final = role_logger("store")
 _NFS: Final = ("nfs", "nfs4")
 _OTHERS: Final = ("beegfs", "ceph", "cifs", "gpfs", "lustre", "smb3", "smbfs", "wekafs")
 _IN_USER_SPACE: Final = ("fuse.ceph-fuse", "fuse.glusterfs", "fuse.juicefs", "fuse.sshfs")
@@ -40,6 +42,19 @@ class NetworkMount:
             return system.direct_io_flag() if self.is_nfs else 0
         return 0
 
+    @property
+    def missing_bucket_options(self) -> str:
+        """The comma-separated options that a directory bucket needs and this mount lacks.
+
+        ``refresh_folder`` cannot replace them, because some servers give two changes in one clock tick the same
+        version. A client that asked between the two then keeps its outdated names.
+        """
+        is_missing = {
+            "lookupcache=positive": self.options.isdisjoint(("lookupcache=pos", "lookupcache=none")),
+            "cto": "nocto" in self.options,
+        }
+        return ",".join(filter(is_missing.get, is_missing)) if self.direct_flag else ""
+
 
 def network_mount(path: Path) -> NetworkMount | None:
     """Return the network mount that contains ``path``, or None if it is local. The path need not exist. Blocking."""
@@ -52,6 +67,16 @@ def network_mount(path: Path) -> NetworkMount | None:
     if kind not in (*_NFS, *_OTHERS, *_IN_USER_SPACE):
         return None
     return NetworkMount(point=Path(point), kind=kind, options=frozenset(options.split(",")))
+
+
+def check_bucket_mount(folder: Path) -> None:
+    """Warn at startup if a directory bucket's mount lacks an option. A cluster on one machine is safe without them."""
+    if (mount := network_mount(folder)) is not None and mount.missing_bucket_options:
+        _LOG.warning(
+            "The NFS mount %s can hide other machines' changes to the bucket: mount it with '-o %s' on every machine.",
+            mount.point,
+            mount.missing_bucket_options,
+        )
 
 
 def refresh_folder(folder: Path) -> None:

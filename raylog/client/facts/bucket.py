@@ -17,6 +17,7 @@ from raylog.model.limits import LogLimits
 from raylog.model.runtime.clock import Clock, Random, SystemClock, system_random
 from raylog.storage.keys import METADATA_PREFIX, PARENT_KEY, checkpoint_prefix, leader_prefix, own_clock_probe_key
 from raylog.storage.marker_store import list_branches
+from raylog.storage.mounts import network_mount
 from raylog.storage.stores.bucket_settings import BucketSettings
 from raylog.storage.stores.object_store import ObjectMeta, ObjectStore, first_object
 from raylog.storage.stores.store_selftest import write_fault
@@ -76,7 +77,7 @@ async def gather_bucket_facts(url: str, timeout_s: float) -> BucketFacts:
         settings = await bucket_settings(url, deleted_key=None if ahead_s is None else probe_key)
         unseen += _unknown_settings(store.url, settings)
         folder = local_folder(url)
-        disk = None if folder is None else shutil.disk_usage(folder)
+        disk = None if folder is None else await asyncio.to_thread(shutil.disk_usage, folder)
         return BucketFacts(
             url=store.url,
             lacks_metadata=not has_cluster and not is_empty,
@@ -92,6 +93,7 @@ async def gather_bucket_facts(url: str, timeout_s: float) -> BucketFacts:
             checkpoint_bytes=checkpoint_bytes,
             free_bytes=None if disk is None else disk.free,
             size_bytes=0 if disk is None else disk.total,
+            mount=None if folder is None else await asyncio.to_thread(network_mount, folder),
             unseen=unseen,
         )
 

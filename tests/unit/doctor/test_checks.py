@@ -1,6 +1,7 @@
 """Each check fires on its problem, and stays silent on similar but healthy facts."""
 
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -31,6 +32,7 @@ from raylog.model.config import HostPort
 from raylog.model.crossings import Cause, Crossing
 from raylog.model.load import Producer
 from raylog.model.security import ISSUER, KEYS_URL, UNVERIFIED_AUDIENCE
+from raylog.storage.mounts import NetworkMount
 from raylog.storage.stores.bucket_settings import BucketSettings, LifecycleRule
 
 DAY_S = 86_400
@@ -513,6 +515,12 @@ CASES: list[tuple[str, Any, str, Any]] = [
         bucket(metadata_version=13, checkpoint_bytes={2: 3 * 2**30}),
     ),
     ("clock-of-the-bucket", bucket(clock_ahead_s=-30.0), "30.0 s behind", bucket(clock_ahead_s=0.5)),
+    (
+        "bucket-mount-options",
+        bucket(mount=NetworkMount(point=Path("/mnt"), kind="nfs4", options=frozenset({"hard"}))),
+        "lookupcache=positive",
+        bucket(mount=NetworkMount(point=Path("/mnt"), kind="nfs4", options=frozenset({"lookupcache=pos"}))),
+    ),
     ("full-disk", bucket(free_bytes=2**30, size_bytes=2**40), "1.0 GiB", bucket(free_bytes=2**40, size_bytes=2**45)),
 ]
 
