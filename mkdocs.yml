@@ -108,6 +108,7 @@ nav:
       - design/relay.md
       - design/late-requests.md
       - design/transaction-timeouts.md
+      - design/file-servers.md
       - design/reads.md
       - design/index-pages.md
       - design/zones.md

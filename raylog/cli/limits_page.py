@@ -88,7 +88,7 @@ Set these parameters in the URL of a WAL class, as in `--wal fast=file:///mnt/eb
 | `segment` | file | 64 MiB | The size of a WAL segment file. |
 | `flush_interval_ms` | file, zones | 10,000 ms, 3,000 ms | How long records wait before a flush to the bucket. |
 | `flush_bytes` | file, zones | 64 MiB | Flush early once this many bytes are buffered. |
-| `inline_commit_ms` | file | 2 ms | WAL commits that take longer than this run in a separate thread. |
+| `inline_commit_ms` | file | 2 ms | Slower WAL commits, and all on a network mount, run in a separate thread. |
 | `inline_commit_bytes` | file | 128 KiB | WAL commits larger than this run in a separate thread. |
 | `interval_ms` | object | 250 ms | The \
 [average time](cost.md#requests-of-an-object-wal) between slots, each of which costs one PUT. |

@@ -420,6 +420,7 @@ class SimCluster:
         if leader_id not in self.disks:
             rng = Random(f"{self._seed}/disk/{leader_id}")
             self.disks[leader_id] = SimDisk(self.loop, rng, self.trace, is_shared=self.shape.is_wal_shared)
+            self.disks[leader_id].is_remote = self.shape.is_wal_remote
         make = partial(self._roles.leader, process, leader_id, site.wal_class, self.disks[leader_id])
         self._run(process, self._life(process, make))
 

@@ -7,9 +7,11 @@
 - A process's blocking work runs in one step after a delay. Power may fail between any two of its calls, and another
   process's work on the same folder may run between them. For example, a new writer may take over between a sync and the
   fence check.
+- A file server may stall, which delays both calls and their results. It may also be full, which tears writes.
 """
 
 import asyncio
+import errno
 from collections.abc import Callable, Sequence
 from random import Random
 from typing import Any
@@ -65,6 +67,9 @@ class SimSegment:
         self._disk.call()
         content = b"".join(buffers)
         assert position + len(content) <= self.size_bytes
+        if self._disk.is_full:
+            self._file.unsynced.append((position, content[: len(content) // 2]))
+            raise OSError(errno.ENOSPC, "the file server is full")
         if not self._disk.is_shared:
             self._file.cached[position : position + len(content)] = content
         self._file.unsynced.append((position, content))
@@ -105,6 +110,8 @@ class SimDisk:
         self.ambush: Callable[[Process], None] | None = None
         """Called with each process that takes over the WAL, just before it inspects the folder."""
         self._slow_until = 0.0
+        self._stalled_until = 0.0
+        self.is_full = False
 
     # The interface for a process's storage code
 
@@ -189,6 +196,16 @@ class SimDisk:
         """Slow down calls for a while, so that calls from different processes overlap."""
         self._slow_until = self.loop.time() + seconds
 
+    def stall(self, seconds: float) -> None:
+        self._stalled_until = self.loop.time() + seconds
+
+    def is_postponed(self, step: Callable[[], None], process: Process) -> bool:
+        """During a stall, schedule the step for afterwards, and return True."""
+        left_s = self._stalled_until - self.loop.time()
+        if left_s > 0:
+            self.loop.call_later(left_s + self.delay_s(), step, context=process.context())
+        return left_s > 0
+
     def delay_s(self) -> float:
         """How long a process's work waits for the disk."""
         rng = self.rng
@@ -263,7 +280,7 @@ class _Work:
         self._done = done
 
     def run(self) -> None:
-        if self.process.is_dead or not self._disk.leave(self):
+        if self.process.is_dead or self._disk.is_postponed(self.run, self.process) or not self._disk.leave(self):
             return
         result, error = None, None
         try:
@@ -274,7 +291,7 @@ class _Work:
         self._disk.loop.call_later(delay_s, self._answer, result, error, context=self.process.context())
 
     def _answer(self, result: Any, error: Exception | None) -> None:
-        if self._done.done():
+        if self._done.done() or self._disk.is_postponed(lambda: self._answer(result, error), self.process):
             return
         if error is not None:
             self._done.set_exception(error)

@@ -47,6 +47,7 @@ from tests.sim.past_scenarios import COLLECTED_PAST_SHAPE, UNKEPT_SHAPE, collect
 from tests.sim.redirect_scenarios import REDIRECTS_SHAPE, redirects
 from tests.sim.run import RECOVERY_S_MAX, Run, amid_random_trouble, random_trouble
 from tests.sim.shape import EAGER_BALANCE, EAGER_BALANCE_CONFIGS, SPILLING_BYTES, Shape, limits
+from tests.sim.stall_scenarios import STALLED_SHAPE, STALLS_SHAPE, stalled_wal, stalls
 from tests.sim.subscribers.scenarios import subscribers, subscribers_shape
 from tests.sim.table_scenarios import lagging_tables, table_shape
 from tests.sim.transaction_scenarios import TRANSACTIONS_SHAPE, UNDECIDED_SHAPE, abandoned_commits, undecided
@@ -459,6 +460,8 @@ SCENARIOS = {
     "cut_off_zones": (CUT_OFF_ZONES_SHAPE, cut_off),
     "partner_views": (PARTNER_VIEWS_SHAPE, partner_views),
     "without_bucket": (CUT_OFF_SHAPE, without_bucket),
+    "stalled_wal": (STALLED_SHAPE, stalled_wal),
+    "stalls": (STALLS_SHAPE, stalls),
     "zone_wals": (ZONE_WALS_SHAPE, zone_wals),
     "zone_takeovers": (ZONE_TAKEOVERS_SHAPE, zone_takeovers),
 }

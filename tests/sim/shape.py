@@ -121,6 +121,8 @@ class Shape:
     writer that has not noticed that it is fenced."""
     is_wal_shared: bool = False
     """Whether the file WAL is on NFS."""
+    is_wal_remote: bool = False
+    """Whether leaders recognise the file WAL's volume as a network mount, and so handle its stalls."""
     is_wal_beside_bucket: bool = False
     """Whether the file WAL shares a disk with the bucket, and is bypassed when it has a backlog."""
     disk_bytes: int | None = None

@@ -72,6 +72,8 @@ HAPPENED = {
     "slow_leaders": {"delay": 3},
     "expired_uploads": {"pause": 18, "delay": 6},
     "failed_verifications": {"pause": 6, "tx-ended": 6},
+    "stalled_wal": {"stall": 9, "waited": 3, "kill": 6},
+    "stalls": {"stall": 9, "fenced": 1},
     "zone_wals": {"outage": 4, "fenced": 4},
     "zone_takeovers": {"outage": 4, "fenced": 4},
     "lost_uploaders": {"struck-joined": 1, "struck-gathering": 1, "struck-writing": 1, "struck-written": 1},

@@ -1,10 +1,11 @@
-"""Guards of the WAL in several buckets, as in ``tests.sim.mutations``. ``tests.models.test_traces`` has further
-ones."""
+"""Guards of the WAL in several buckets and on a file server, as in ``tests.sim.mutations``.
+``tests.models.test_traces`` has further ones."""
 
 from collections.abc import Iterator
 from typing import Any
 from unittest.mock import patch
 
+from raylog.storage.wals.wal_segments import SegmentLog
 from raylog.storage.wals.zone_bucket import ZoneBucket
 from raylog.storage.wals.zone_recovery import Leftovers
 from raylog.storage.wals.zone_wal import ZoneWal
@@ -42,4 +43,11 @@ def old_epochs_are_sealed() -> Iterator[None]:
         pass
 
     with patch.object(ZoneBucket, "_seal", nothing):
+        yield
+
+
+@mutation(anomaly=LOST_WRITE, directed="stalled_wal")
+def segments_from_before_a_stall_are_wiped() -> Iterator[None]:
+    """After a stall, a file WAL continues behind the gap in its sequence numbers, where recovery stops."""
+    with patch.object(SegmentLog, "mark_gap", lambda _: None):
         yield
