@@ -30,19 +30,22 @@ async def stalled_wal(run: Run) -> None:
     for wal in _wals(run):
         if not wal._stall.is_stalled or any(entry.lsn <= wal.durable_lsn for entry in wal._queue):
             run.world.odd("a stalled WAL keeps flushed entries in memory")
-    following.cancel()
     run.trace.event("waited", f"{follower.name} {follower.longest_wait_s():.1f}")
     if follower.longest_wait_s() > _WAIT_S_MAX:
         run.world.odd(f"a producer had no acknowledgement for {follower.longest_wait_s():.1f} s of a stall")
-    for killed_after_s in (rng.uniform(1.1, 1.6), rng.uniform(0.3, 1.0), rng.uniform(1.0, 1.1)):
+    for killed_after_s in (rng.uniform(1.1, 1.6), rng.uniform(1.1, 1.6), rng.uniform(0.3, 1.0), rng.uniform(1.0, 1.1)):
         async with asyncio.timeout(10.0):
             while not _wals(run) or any(wal._stall.is_stalled or not wal._synced_lsn for wal in _wals(run)):  # noqa: ASYNC110
                 await asyncio.sleep(0.1)
         _stall(run, 1.0)
-        await asyncio.sleep(killed_after_s)
+        await asyncio.sleep(min(killed_after_s, 1.0))
+        if killed_after_s > 1.0:
+            cluster.bucket.go_away(killed_after_s - 1.0)  # so that only the resumed WAL has the next records
+            await asyncio.sleep(killed_after_s - 1.0)
         for process in list(cluster.leaders.values()):
             cluster.kill(process, power_lost=rng.random() < 0.5, restart_s=0.05)
         await asyncio.sleep(1.5)
+    following.cancel()
 
 
 async def stalls(run: Run) -> None:

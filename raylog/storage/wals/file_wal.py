@@ -252,6 +252,8 @@ class FileWal:
             asides = self._leftovers.aside_names
             await self._offload(lambda: self._disk.remove(asides))  # the disk may be full
             await self._claim(cuts)
+            if not self._has_claim:
+                raise RetryError(f"The WAL {self._name} was closed while its recovery waited for free space.")
         await self._prepare_for_stalls(cuts)
         await self._offload(lambda: self._check_not_above(self._epoch, self._disk.read_fence()))
         self._cuts = cuts
@@ -274,8 +276,11 @@ class FileWal:
         ``cuts`` gives the sequence number of the last entry recovered from each earlier epoch. It is stored in a WAL
         file that has only a header.
         """
-        await self._offload(lambda: self._write_claim(cuts))
-        self._has_claim = True
+        if self._disk.is_remote:
+            self._has_claim = await self._retry_while_full(partial(self._write_claim, cuts))
+        else:
+            await self._offload(partial(self._write_claim, cuts))
+            self._has_claim = True
 
     def _write_claim(self, cuts: Mapping[LogEpoch, Lsn]) -> None:
         header = SegmentHeader(leader_id=self._leader_id, epoch=self._epoch, generation=0, first_lsn=Lsn(1), cuts=cuts)
@@ -496,7 +501,7 @@ class FileWal:
             except OSError as error:
                 self._log.warning("cannot bypass the WAL", extra=fields(error=error))
                 self._should_bypass = False
-        self._is_bypassed = self._should_bypass
+        self._is_bypassed = self._should_bypass and self._has_claim
         self._trim_flushed()
         self._set_synced(self._synced_lsn)  # wake readers so that they see the new mode
 
@@ -542,16 +547,21 @@ class FileWal:
         await self._prepare_for_stalls(self._cuts)
         if self._handles_stalls:
             self._stall.expect_progress()
+        if await self._retry_while_full(partial(self._write_and_check_fence, writes)):
+            self._stall.committed(has_backlog=self._dropped_lsn > last_lsn or self.waiting_commits >= 1)
+        return not self._failed
+
+    async def _retry_while_full(self, write: Callable[[], None]) -> bool:
+        """Repeat a blocking write until the volume has space for it. Return False if the WAL stops first."""
         is_reported = False
-        while not await self._offload(partial(write_unless_full, partial(self._write_and_check_fence, writes))):
+        while not await self._offload(partial(write_unless_full, write)):
             if not is_reported:
-                self._log.warning("the WAL's volume is full: commits are waiting for free space")
+                self._log.warning("the WAL's volume is full: writes are waiting for free space")
                 is_reported = True
             await self._clock.sleep(_FULL_RETRY_S)
             if self._failed:
                 return False
-        self._stall.committed(has_backlog=self._dropped_lsn > last_lsn or self.waiting_commits >= 1)
-        return not self._failed
+        return True
 
     def _set_synced(self, lsn: Lsn) -> None:
         self._synced_lsn = lsn
