@@ -31,6 +31,7 @@ from tests.sim.garbage import GarbageTasks
 from tests.sim.loop import Process, SimLoop, this_process
 from tests.sim.memory import MemoryCheck
 from tests.sim.network import SimNetwork
+from tests.sim.relay.file_system import SimFileSystem
 from tests.sim.request_faults import RequestFaults
 from tests.sim.roles import Roles, Settings
 from tests.sim.shape import Shape
@@ -90,6 +91,7 @@ class SimCluster:
         self.wal_buckets = infrastructure.wal_buckets
         self.faults = RequestFaults(loop.time, Random(f"{seed}/request faults"), trace)
         self.disks = infrastructure.disks
+        self.file_system = SimFileSystem(loop, Random(f"{seed}/file system"), trace, self.disks)
         self.leaders: dict[LeaderId, Process] = {}
         """Each leader's newest process."""
         self.gateways: list[Process] = []
@@ -117,6 +119,7 @@ class SimCluster:
             network=self.network,
             bucket=self.bucket,
             wal_buckets=self.wal_buckets,
+            file_system=self.file_system,
             seat=self.seat,
             settings=settings or Settings(),
         )

@@ -11,10 +11,12 @@ SEEDS_MIN = 200
 PATTERNS = (
     *(f"gateway/{name}/*.py" for name in ("producers", "uploads", "redirects", "leaders", "fetch", "zone_cache")),
     *(f"raylog/leader/{name}/*.py" for name in ("requests", "write", "flush", "log", "read")),
+    "raylog/protocol/relay/*.py",
     "raylog/storage/wals/*.py",
 )
 NOT_SIMULATED = {
     "gateway/redirects/legacy_switches.py": "clients that report a library start after the upgrade has finished",
+    "raylog/protocol/relay/folder_files.py": "the simulated file system replaces it",
     "raylog/leader/flush/unflushed_reader.py": "it needs a long outage, which the scenario spilling_outages arranges",
     "raylog/storage/wals/wal_disk.py": "the simulated disk replaces it",
     "raylog/storage/wals/wal_fence.py": "the simulated disk replaces it",

@@ -13,6 +13,7 @@
 import asyncio
 import errno
 from collections.abc import Callable, Sequence
+from pathlib import Path
 from random import Random
 from typing import Any
 
@@ -98,6 +99,7 @@ class SimDisk:
         self.loop = loop
         self.rng = rng
         self.is_shared = is_shared
+        self.folder = Path("/simulated")
         self._trace = trace
         self._files: dict[str, _File] = {}
         self._aside: list[str] = []

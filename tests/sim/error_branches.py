@@ -1,4 +1,4 @@
-"""Measures which error branches of the gateway, the leader and storage the simulations reach.
+"""Measures which error branches of the gateway, the leader, the relay and storage the simulations reach.
 
 A branch is an ``except`` clause, a ``suppress`` block, a ``raise`` statement, or an expression that yields a Kafka
 error code. A code that is only prepared, such as a default for a lookup, counts as reached when it is evaluated.
@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 from tests.ci.tree import ROOT
 
-PACKAGES = ("raylog.gateway", "raylog.leader", "raylog.storage")
+PACKAGES = ("raylog.gateway", "raylog.leader", "raylog.protocol.relay", "raylog.storage")
 MARK = "__reached__"
 """The global function that instrumented code calls with the key of a branch or function."""
 _reached: set[str] = set()
@@ -231,7 +231,7 @@ class _Loader(SourceFileLoader):
 class _Finder:
     @staticmethod
     def find_spec(name: str, path: Sequence[str] | None, target: ModuleType | None = None) -> ModuleSpec | None:
-        if ".".join(name.split(".")[:2]) not in PACKAGES:
+        if not any(f"{name}.".startswith(f"{package}.") for package in PACKAGES):
             return None
         spec = PathFinder.find_spec(name, path)
         if spec is not None and spec.origin is not None:

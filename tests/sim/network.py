@@ -20,6 +20,7 @@ from unittest.mock import patch
 
 from raylog.model.runtime import system
 from tests.sim.loop import Process, SimLoop, this_process
+from tests.sim.relay.wire import without_relay
 from tests.sim.request_faults import Fault
 from tests.sim.trace import Trace
 
@@ -173,10 +174,11 @@ class SimTransport(asyncio.Transport):
         content = bytes(data)
         self._untaken_bytes += len(content)
         self._network.note_write(self.process, self.peer.process, content)
-        for size_bytes in _produce_sizes(content) if self.is_caller else ():
+        requests = without_relay(self.protocol, content) if self.is_caller else b""
+        for size_bytes in _produce_sizes(requests):
             self.peer.process.produce_bytes += size_bytes
             self.produce_bytes_max = self.peer.produce_bytes_max = max(self.produce_bytes_max, size_bytes)
-        fault = self._fault_of(content)
+        fault = self._fault_of(requests)
         if fault is not None:
             self._suffer(fault)
         self._push(self.peer._arrived, content)

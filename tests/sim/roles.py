@@ -29,6 +29,7 @@ from raylog.model.runtime.logs import role_logger
 from raylog.model.settings.listeners import Listener
 from raylog.protocol.handshake import ClusterSecret
 from raylog.protocol.node_listener import OtherNodes
+from raylog.protocol.relay.files import RelayFiles
 from raylog.storage.stores.object_store import ObjectStore
 from raylog.storage.stores.race import HedgeDelay
 from raylog.storage.stores.retrying_store import RetryingStore
@@ -44,6 +45,7 @@ from tests.sim.control import ControllerClient, ControllerSeat
 from tests.sim.disk import SimDisk
 from tests.sim.loop import Process, SimLoop
 from tests.sim.network import SimNetwork
+from tests.sim.relay.file_system import SimFileSystem
 from tests.sim.shape import Shape
 
 WAL_URLS = {"object": "object:", "file": "file:///file", "zones": "zones:s3://a,s3://b,s3://c"}
@@ -74,6 +76,7 @@ class Roles:
         network: SimNetwork,
         bucket: Bucket,
         wal_buckets: Sequence[Bucket],
+        file_system: SimFileSystem,
         seat: ControllerSeat,
         settings: Settings,
     ) -> None:
@@ -83,6 +86,7 @@ class Roles:
         self._network = network
         self._bucket = bucket
         self._wal_buckets = wal_buckets
+        self._file_system = file_system
         self._seat = seat
         self._settings = settings
 
@@ -145,6 +149,7 @@ class Roles:
             connect=LeaderSockets(process.node, self._settings.secret),
             other_nodes=OtherNodes(host=host, secret=self._settings.secret),
             usage=lambda: ProcessUsage(process.callbacks * self._shape.callback_cpu_s, 0),
+            relay_files=self.relay_files(process),
         )
         if self._shape.is_checked:
             self._seat.route_check.watch(process.name, gateway._leaders.routes)
@@ -179,7 +184,11 @@ class Roles:
             usage=lambda: ProcessUsage(0.0, 0),
             open_primary=self.primary_opener(process),
             compactor=self.compactor(process),
+            relay_files=self.relay_files(process),
         )
+
+    def relay_files(self, process: Process) -> RelayFiles | None:
+        return self._file_system.mount(process) if self._shape.has_relay else None
 
     def listeners(self, address: HostPort) -> tuple[Listener, ...]:
         return self._shape.access.listeners(address)

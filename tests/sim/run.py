@@ -3,6 +3,7 @@ partition and checks the history."""
 
 import asyncio
 import logging
+import math
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -40,6 +41,8 @@ from tests.sim.network import simulated_sockets
 from tests.sim.operations import OPERATIONS
 from tests.sim.producer.applications import Producers
 from tests.sim.producer.crowd import Crowd
+from tests.sim.relay.file_system import FileFault
+from tests.sim.relay.unscripted import disturb_files, expect_relay, scaled_to
 from tests.sim.shape import SECOND_TOPIC, Shape
 from tests.sim.slow_topics import run_slow_phase
 from tests.sim.subscribers.phase import run_quiet_phase
@@ -128,7 +131,7 @@ class Run:
 
     def execute(self) -> Report:
         content: list[bytes] = []
-        with logging_to(self.trace), simulated_sockets(), checked_polls(self.seed, self.trace):
+        with logging_to(self.trace), simulated_sockets(), checked_polls(self.seed, self.trace), scaled_to(self.shape):
             try:
                 self.loop.run_until_complete(self._main())
                 content = self.loop.run_until_complete(self.cluster.bucket.content())
@@ -177,6 +180,8 @@ class Run:
         if (version := self.shape.metadata_version) is not None:
             empty = Checkpoint(slot=1, epoch=1, writer_id=NO_WRITER, state=encode_records([], version))
             await write_checkpoint(self.cluster.bucket.objects, METADATA_PREFIX, empty)
+        if self.shape.unmounted_node is not None:
+            self.cluster.file_system.inject(FileFault.UNMOUNTED, math.inf, self.shape.unmounted_node)
         await self.cluster.start()
         people = self._people = Process(self.loop, "clients", "clients")
         try:
@@ -209,6 +214,11 @@ class Run:
                 f"the cluster did not recover within {RECOVERY_S_MAX:.0f} s after everything was healed"
             )
             return
+        await self._final_phases(people)
+
+    async def _final_phases(self, people: Process) -> None:
+        if self.shape.has_relay:
+            await people.run(expect_relay(self.cluster, self.world, self.client("relay-probe")))
         if self.shape.has_lasting_clients and self._trouble is random_trouble:
             await run_phase(self.cluster, self.world, self.client, Random(f"{self.seed}/lasting"))
         if self.shape.has_quiet_phase and self._trouble is random_trouble:
@@ -414,6 +424,8 @@ async def random_trouble(run: Run) -> None:
     nemesis = Nemesis(run.cluster, Random(f"{run.seed}/nemesis"))
     rng = Random(f"{run.seed}/operations")
     operations = [asyncio.ensure_future(OPERATIONS[each](run.cluster, rng)) for each in run.shape.operations]
+    if run.shape.has_relay:
+        operations.append(asyncio.ensure_future(disturb_files(run.cluster, Random(f"{run.seed}/file faults"))))
     await nemesis.run(run.trouble_s)
     for operation in operations:
         if not operation.cancel():

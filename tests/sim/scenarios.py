@@ -45,6 +45,7 @@ from tests.sim.partner_scenarios import (
 from tests.sim.partner_view_scenarios import PARTNER_VIEWS_SHAPE, partner_views
 from tests.sim.past_scenarios import COLLECTED_PAST_SHAPE, UNKEPT_SHAPE, collected_past, late_intent, overslept, unkept
 from tests.sim.redirect_scenarios import REDIRECTS_SHAPE, redirects
+from tests.sim.relay.scenarios import RELAY_SHAPE, relay_faults
 from tests.sim.run import RECOVERY_S_MAX, Run, amid_random_trouble, random_trouble
 from tests.sim.shape import EAGER_BALANCE, EAGER_BALANCE_CONFIGS, SPILLING_BYTES, Shape, limits
 from tests.sim.stall_scenarios import STALLED_SHAPE, STALLS_SHAPE, stalled_wal, stalls
@@ -407,6 +408,7 @@ SCENARIOS = {
     "overtaking_moves": (OVERTAKING_SHAPE, overtaking_moves),
     "pipelined": (PIPELINED_SHAPE, pipelined),
     "redirects": (REDIRECTS_SHAPE, redirects),
+    "relay_faults": (RELAY_SHAPE, relay_faults),
     "slow_leaders": (SLOW_LEADERS_SHAPE, slow_leaders),
     "expired_uploads": (EXPIRED_UPLOADS_SHAPE, expired_uploads),
     "failed_verifications": (TRANSACTIONS_SHAPE, failed_verifications),

@@ -17,6 +17,7 @@ from raylog.model.limits import (
     LeaderLimits,
     Limits,
     LogLimits,
+    RelayLimits,
     StoreLimits,
 )
 from raylog.storage.wals.file_wal import FileWalLimits
@@ -140,6 +141,10 @@ class Shape:
     has_zones: bool = False
     """The nodes are in zones."""
     nodes_per_zone: int = 1
+    has_relay: bool = False
+    """Frames between zones pass through the file system of ``tests.sim.relay``."""
+    unmounted_node: str | None = None
+    """A node that lacks that file system from the start until the faults end."""
     produce_path: str = "bucket"
     """The topics' ``raylog.produce.path``, if there are zones."""
     second_produce_path: str | None = None
@@ -251,6 +256,7 @@ class Shape:
             shape = shape if is_plain else _with_upgrade(shape, Random(f"{seed}/old upgrades"))
             shape = replace(shape, has_slow_phase=Random(f"{seed}/months").random() < 0.1)
             shape = shape if is_plain else _with_following_clients(shape, Random(f"{seed}/followers"))
+            shape = shape if is_plain else _with_relay(shape, Random(f"{seed}/zone mounts"))
         access = AccessShape.drawn(seed)
         return replace(shape, access=access, broker_configs=shape.broker_configs | access.broker_configs)
 
@@ -447,6 +453,20 @@ def _with_following_clients(shape: Shape, rng: Random) -> Shape:
     if min(shape.gateways, shape.leaders_per_class) < 2 or shape.has_crowd or is_long or rng.random() < 0.5:
         return shape
     return replace(shape, has_following_clients=True, broker_configs=shape.broker_configs | SHORT_QUOTA_WINDOW)
+
+
+def _with_relay(shape: Shape, rng: Random) -> Shape:
+    """At the lowest limits, even compressed frames are relayed, rings wrap around and each read pauses the socket."""
+    if not shape.has_zones or rng.random() >= 0.4:
+        return shape
+    relay = RelayLimits(
+        ring_bytes=rng.choice((2 << 10, 8 << 10, 64 << 10)),
+        chunk_bytes_min=rng.choice((24, 64, 64, 180)),
+        write_bytes_max=rng.choice((300, 4_000)),
+        read_ahead_bytes_max=rng.choice((100, 1_000, 1 << 20)),
+    )
+    unmounted_node = rng.choice(shape.nodes) if rng.random() < 0.15 else None
+    return replace(shape, has_relay=True, unmounted_node=unmounted_node, limits=replace(shape.limits, relay=relay))
 
 
 def _with_subscribers(shape: Shape, rng: Random) -> Shape:

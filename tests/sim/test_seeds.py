@@ -15,6 +15,7 @@ from raylog.controller.controller import Controller
 from raylog.partition.produce_order import EARLIER_BATCH_FAILED, RETRY_EARLIER_BATCH
 from raylog.storage.keys import UPLOADS_PREFIX
 from tests.sim.pool import Outcome, run_seed, run_seeds
+from tests.sim.relay.file_system import FileFault
 from tests.sim.run import simulate
 from tests.sim.scenarios import CHECKPOINT_ROWS, SCENARIOS
 from tests.sim.shape import SPILLING_BYTES
@@ -30,6 +31,8 @@ MORE_SEEDS = {"balanced": 8, "unkept": 4, "transactions": 5, "redirects": 8}
 """The balancer moves partitions in only one seed of three, few restores of an unkept past succeed, faults leave
 some seeds with few transactions, and only every second backlog is cut."""
 TROUBLE = ["kill", "pause", "resume", "usurp", "silence", "break", "weather", "move", "fenced", "trimmed", "catch-up"]
+FILE_FAULTS = [f"file-{fault}" for fault in FileFault]
+"""Each event is a call of the relay that the fault has hit."""
 HAPPENED = {
     "balanced": {"balance": 2, "wants": 4},
     "drained": {"drain": 8, "clear": 4, "wal": 5},
@@ -65,6 +68,7 @@ HAPPENED = {
     "seeks": {"sought": 6, "unfinished-seek": 3},
     "orphans": {"fenced": 3},
     "redirects": {"move": 3, "hint": 1, "leaderless": 1, "disconnected": 1},
+    "relay_faults": {"ring-read": 30, "wal-read": 30, "pause": 6, "relayed": 3} | dict.fromkeys(FILE_FAULTS, 1),
     "recreated": {"delay": 3},
     "subscribers": {"incremental": 100, "full-fetch": 50, "quiet-append": 50, "tx-wrote": 3, "quiet-acl": 1, "move": 2},
     "overtaking_moves": {"move": 9, "delay": 9},
@@ -101,6 +105,7 @@ def test_nothing_is_lost_whatever_happens() -> None:
     seen = _events_of_sound(outcomes)
     assert 0.6 * sum(outcome.sent for outcome in outcomes) < sum(outcome.acknowledged for outcome in outcomes)
     assert all(seen[what] >= 3 for what in (*TROUBLE, "upgraded")), seen
+    assert all(seen[what] for what in (*FILE_FAULTS, "ring-read", "wal-read", "relayed")), seen
 
 
 @pytest.mark.long
@@ -183,7 +188,8 @@ def test_outages_longer_than_memory_lasts_stop_nobody_whose_wal_has_room() -> No
 
 @pytest.mark.long
 def test_a_seed_gives_the_same_run_in_every_process() -> None:
-    """Every callback, event and byte in the bucket, with strings and addresses hashed differently."""
+    """Every callback, event and byte in the bucket, with strings and addresses hashed differently. Seed 5 has a
+    relay, whose keys and names differ too."""
     digests = [
         _digests(hash_seed, seeds=("5", "8", "resting/1", "lost_zones/1", "combined/1")) for hash_seed in ("1", "4242")
     ]

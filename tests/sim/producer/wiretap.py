@@ -13,6 +13,7 @@ from raylog.protocol.wire import request_head, response_correlation_id
 from tests.sim.kafka import Connection
 from tests.sim.network import SimNetwork, SimTransport
 from tests.sim.producer.deliveries import Attempt, Request
+from tests.sim.relay.wire import without_relay
 
 _STALL_S = 0.5
 """A healthy network delivers bytes to a running process sooner."""
@@ -75,7 +76,7 @@ class _Link:
         self.sent: list[tuple[float, bytes]] = []
         self._closed_s = math.inf
         self._directions = [self._time_bytes(near), self._time_bytes(near.peer)]
-        _observe(near, "write", lambda data: self.sent.append((now(), bytes(data))))
+        _observe(near, "write", lambda data: self.sent.append((now(), without_relay(near.protocol, bytes(data)))))
         _observe(near, "_leave", self._note_closed)
         _observe(near, "_ended", self._note_closed)
 
