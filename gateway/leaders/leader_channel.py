@@ -178,6 +178,11 @@ class LeaderChannel(RelayingProtocol):
     def is_open(self) -> bool:
         return self._not_yet_sent is None and not self.is_closed
 
+    @property
+    def may_hold_requests(self) -> bool:
+        """Whether a request may have to wait in this process: for the connection to open, or in the relay."""
+        return not self.is_open or self._relay_sender is not None
+
     def at(self, unix_path: str) -> "LeaderChannel":
         """Act as asyncio's protocol factory: record the Unix socket path being tried, and return this channel."""
         self.unix_path = unix_path

@@ -363,7 +363,7 @@ class ProduceSender:
 
     def _transmit(self, request: _LeaderRequest) -> None:
         request.sent_s = self._clock.monotonic()
-        may_become_late = request.delivery.acks and not request.channel.is_open
+        may_become_late = request.delivery.acks and request.channel.may_hold_requests
         response = request.channel.send(
             request.delivery.encoder(request.batches),
             timeout_s=max(_RESPONSE_S_MIN, request.delivery.deadline_s - request.sent_s),
