@@ -95,6 +95,7 @@ class GatewayActor:
             security=setup.config.security,
             connect=LeaderSockets(setup.node_id, self._secret, is_encrypted=bool(between_nodes.certificate)),
             other_nodes=other_nodes(between_nodes, node.address, self._secret),
+            relay_files=setup.relay_files(),
         )
         metrics = start_background(self._serve_metrics(advertised))
         await self._gateway.start()

@@ -111,6 +111,7 @@ class LeaderActor:
             other_nodes=self._other_nodes(),
             compactor=RayCompactor(setup.config, self._leader_id),
             open_primary=setup.open_primary,
+            relay_files=setup.relay_files(),
         )
         try:
             with recovering(self._leader.partition_count):

@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from raylog.model.security import ListenerSecurity
     from raylog.protocol.handshake import ClusterSecret
     from raylog.protocol.node_listener import OtherNodes
+    from raylog.protocol.relay.files import RelayFiles
     from raylog.storage.stores.branch_store import BranchStore
 
 
@@ -75,6 +76,12 @@ class RoleSetup:
             registry=self.registry,
             is_proven=is_proven,
         )
+
+    def relay_files(self) -> "RelayFiles | None":
+        """Return the relay's folder without accessing it, or None if the cluster has no relay."""
+        from raylog.protocol.relay.folder_files import FolderFiles
+
+        return FolderFiles(Path(self.config.relay)) if self.config.relay else None
 
     def open_primary(self, url: str, cluster_id: str) -> "PrimaryBucket":
         """Open the bucket of this standby cluster's primary."""

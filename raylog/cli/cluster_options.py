@@ -82,6 +82,15 @@ _SETTINGS: Final = {
             "if the bucket is a folder, and otherwise 'object'.",
         ),
     ],
+    "relay": Annotated[
+        str | None,
+        typer.Option(
+            metavar="FOLDER",
+            help="Pass records between zones through this folder, to avoid the charge for cross-zone traffic. Every "
+            "node must mount it from the same regional file system. By default, or with an empty value, the relay is "
+            "off.",
+        ),
+    ],
     "leaders": Annotated[
         int | None,
         typer.Option(

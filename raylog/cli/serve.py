@@ -141,6 +141,8 @@ def announce(
         console.print(f"  follows  {config.follow}  (read-only until 'raylog standby promote')")
     for name, url in config.wal.items():
         console.print(f"  wal      {name}: {url}{'  (default)' if name == config.default_wal else ''}")
+    if config.relay:
+        console.print(f"  relay    {escape(config.relay)}")
     for line in _listener_lines(config, nodes):
         console.print(f"  clients  {line}")
     for complaint in unverified_claims(config.broker):

@@ -127,6 +127,8 @@ class ClusterConfig:
     """The keyword arguments of that class."""
     scaling_policy_source: str = field(default="", repr=False)
     """Not a setting: the text of the policy's file as it was checked, so that the controller's node needs no copy."""
+    relay: str = ""
+    """A folder on a file system that all zones mount, through which records cross zones. Empty disables the relay."""
 
     @property
     def security(self) -> ListenerSecurity:
@@ -199,6 +201,8 @@ def _expected_instead(name: str, value: Any, kind: type) -> str | None:
         return f"at least {_MINIMUMS[name]}"
     if name == "log_level" and not is_log_level(value):
         return "ERROR, WARNING, INFO or DEBUG"
+    if name == "relay" and value and not (value.startswith(("/", "~")) and value.isprintable()):
+        return "the absolute path of a folder that every node mounts, such as /mnt/raylog/relay"
     if name in _ADDRESSES and ("://" in value or "," in value):
         of_kafka = " (protocols and further addresses go in the broker settings listeners and advertised.listeners)"
         return f"one HOST:PORT{of_kafka if name in ('listen', 'advertise') else ''}"

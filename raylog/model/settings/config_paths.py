@@ -26,6 +26,7 @@ def with_expanded_paths(config: ClusterConfig, warn: Callable[[str], None]) -> C
         store=_folder("store", _store(config.store, warn), warn),
         follow=_folder("follow", config.follow, warn),
         run_dir=_folder("run_dir", config.run_dir, warn),
+        relay=expand_home(config.relay),
         tls_certificate=expand_home(config.tls_certificate),
         tls_key=expand_home(config.tls_key),
         tls_client_ca=expand_home(config.tls_client_ca),
