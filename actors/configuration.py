@@ -6,6 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from raylog.actors.nice_task import begin_in_thread
 from raylog.model.config import ClusterConfig, without_named_tables
 from raylog.model.dependent_limits import conflicts
 from raylog.model.errors import InvalidError
@@ -24,6 +25,7 @@ _REAUTH_SETTING = "connections.max.reauth.ms"
 _TOKEN_SETTINGS = "sasl.oauthbearer."
 _LOCAL_SCHEMES = ("", "file")
 _LISTEN_ON_EVERY_NODE = "0.0.0.0:9092"
+_FOLDER_S_MAX = 3.0
 
 
 def build_config(
@@ -63,6 +65,7 @@ def build_config(
     check_registry(config)
     config = _with_checked_policy(config, {**in_file, **given}, running)
     _warn_of_unused_policy(config, warn, joins=joins)
+    _warn_of_unusable_relay(config.relay, warn, joins=joins)
     config = with_default_wals(config)  # last, because it creates a folder
     for warning in file.warnings:
         warn(f"{config_file}: {warning}")
@@ -104,6 +107,25 @@ def _warn_of_unused_policy(config: ClusterConfig, warn: Callable[[str], None], *
         warn("The scaling policy has no effect on a single node: use --address, or 'raylog lab simulate --policy'.")
     elif settings.raylog_scaling_nodes_max <= settings.raylog_scaling_nodes_min:
         warn("The scaling policy has no effect unless raylog.scaling.nodes.max is set above raylog.scaling.nodes.min.")
+
+
+def _warn_of_unusable_relay(folder: str, warn: Callable[[str], None], *, joins: bool) -> None:
+    """Only warn, because the cluster works without its relay, and this machine may not need the folder."""
+    if not folder:
+        return
+    if not joins:
+        warn("The relay has no effect on a single node: use --address, or leave it out.")
+        return
+    is_usable = begin_in_thread(lambda: os.path.isdir(folder) and os.access(folder, os.W_OK | os.X_OK), "relay-check")
+    try:
+        problem = "" if is_usable.result(_FOLDER_S_MAX) else "is missing or not writable"
+    except TimeoutError:
+        problem = "does not respond"
+    if problem:
+        warn(
+            f"Warning: The relay's folder {folder} {problem} on this machine: mount it on every node that has a zone, "
+            "and check them with 'raylog doctor --probe'."
+        )
 
 
 def _warn_of_unused_registry_settings(

@@ -66,6 +66,7 @@ class GatewayActor:
         if setup.config.registry:
             security = registry_listener(setup.config).security
             registry_sockets = RegistrySockets(folder=sockets_folder(setup, listen.port), security=security)
+        zone = zone_of(node.labels, setup.config)
         between_nodes = node_security(setup.config)
         controller = RayControllerClient(setup.clock)
         self._store = store = await setup.open_store(is_proven=True)
@@ -86,7 +87,7 @@ class GatewayActor:
             ),
             place=GatewayPlace(
                 node_id=setup.node_id,
-                rack=zone_of(node.labels, setup.config),
+                rack=zone,
                 index=self._index,
                 interfaces=interface_addresses(),
                 run_dir=setup.sockets_dir,
@@ -95,7 +96,7 @@ class GatewayActor:
             security=setup.config.security,
             connect=LeaderSockets(setup.node_id, self._secret, is_encrypted=bool(between_nodes.certificate)),
             other_nodes=other_nodes(between_nodes, node.address, self._secret),
-            relay_files=setup.relay_files(),
+            relay_files=setup.relay_files() if zone else None,  # a Kubernetes head has neither zone nor mount
         )
         metrics = start_background(self._serve_metrics(advertised))
         await self._gateway.start()

@@ -340,6 +340,11 @@ def apply_settings(cluster: JoinedCluster, changed: Change, step: Step, *, all_o
         return
     cluster.change_settings(changed.config, step)
     step(f"Raylog is already running on this Ray cluster. Applied new settings: {', '.join(changed.taken)}.")
+    if "relay" in changed.taken:
+        step(
+            "Running nodes keep their relay setting: replace them, or run 'raylog drain NODE' and then 'raylog drain "
+            "NODE --undo' for one at a time."
+        )
 
 
 def _ask_gateways(call: Callable[[Any], Any]) -> list[Any]:

@@ -30,9 +30,9 @@ _SPARES_MAX = 4
 """The default maximum number of spare workers. Each uses 65 MB."""
 _POLICY_SOURCE: Final = "scaling_policy_source"
 _POLICY: Final = ("scaling_policy", "scaling_policy_options", _POLICY_SOURCE)
-_RELOADABLE: Final = ("wal", "default_wal", "leaders", "broker", "catalog", "schema_registry", *_POLICY)
+_RELOADABLE: Final = ("wal", "default_wal", "leaders", "broker", "catalog", "schema_registry", "relay", *_POLICY)
 """Settings that a running cluster can apply. Only the controller reads them and passes them on to other roles, and it
-can be restarted at any time."""
+can be restarted at any time. ``relay`` reaches only the roles that it starts afterwards."""
 _KINDS: Final = {
     bool: "true or false, without quotes",
     int: "a whole number without quotes",

@@ -611,7 +611,7 @@ class RelayLimits:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Limits:
-    """All groups of limits. The value is passed in actor arguments, and each role reads its own group."""
+    """All groups of limits. Each role builds them from the overrides in ``ClusterConfig.limits``."""
 
     gateway: GatewayLimits = field(default_factory=GatewayLimits)
     leader: LeaderLimits = field(default_factory=LeaderLimits)
