@@ -36,7 +36,10 @@ class Relay:
         self.sent_bytes: Counter[Way] = Counter()
         self.received_bytes: Counter[Way] = Counter()
         """Both leave out the frames that are too small to relay."""
-        self._files = files
+        self.checked_s = clock.monotonic()
+        self.folder_error: OSError | None = None
+        """When and how the latest periodic access to the folder ended."""
+        self.files = files
         self._owner = owner
         self._log = log
         self._warned_s = self._tidied_s = -inf
@@ -53,35 +56,39 @@ class Relay:
                 try:
                     await self._keep_ring()
                     if wal_folder is not None:
-                        self.wal.folder, wal_folder = await self._files.name_of(wal_folder), None
+                        self.wal.folder, wal_folder = await self.files.name_of(wal_folder), None
                 except OSError as error:
                     self.warn(error)
+                    self.folder_error = error
+                else:
+                    self.folder_error = None
+                self.checked_s = self.clock.monotonic()
                 await self.clock.sleep(TOUCH_S)
         except asyncio.CancelledError:
             try:
                 await self._remove_ring()
             finally:
-                self._files.close()
+                self.files.close()
             raise
 
     async def _keep_ring(self) -> None:
         if self.ring.name is not None:
             try:
-                await self._files.touch(self.ring.name)
+                await self.files.touch(self.ring.name)
             except OSError:
                 await self._remove_ring()
         if self.ring.name is None:
             # Peers learn a name only once its file exists, because NFS clients remember missing names.
             name = f"{self._owner}-{secrets.token_hex(8)}{RING_SUFFIX}"
-            await self._files.create(name, self.limits.ring_bytes)
+            await self.files.create(name, self.limits.ring_bytes)
             self.ring.name = name
         if self.clock.monotonic() - self._tidied_s >= ABANDONED_S:
             self._tidied_s = self.clock.monotonic()
-            await self._files.remove_abandoned(self.ring.name, ABANDONED_S)
+            await self.files.remove_abandoned(self.ring.name, ABANDONED_S)
 
     async def _remove_ring(self) -> None:
         name, self.ring.name = self.ring.name, None
         if name is not None:
             with suppress(OSError, TimeoutError):
                 async with asyncio.timeout(_REMOVAL_S_MAX):
-                    await self._files.remove(name)
+                    await self.files.remove(name)
