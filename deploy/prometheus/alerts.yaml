@@ -112,6 +112,23 @@ groups:
           summary: "The gateways on {{ $labels.instance }} are overloaded"
           description: "Their event loops lag by {{ $value | humanizeDuration }}. Add gateways or nodes."
 
+      # A working relay sends a few per cent over sockets, and a file server's failover takes about a minute. Less than
+      # 100 kB/s costs under $5 a month.
+      - alert: RaylogRelayFallback
+        expr: >-
+          sum by (job, namespace) (
+          sum by (job, namespace, instance) (rate(raylog_gateway_relay_bytes_total{way="socket"}[2m]))
+          > 0.1 * sum by (job, namespace, instance) (rate(raylog_gateway_relay_bytes_total[2m]))
+          ) > 100000
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value | humanize1024 }}B/s cross zones over sockets instead of the relay"
+          description: >-
+            This traffic is billed. Run 'raylog doctor --probe' to find the cause, such as a missing mount, a slow file
+            server or an unfinished upgrade.
+
       - alert: RaylogGroupLagging
         expr: max by (job, namespace, group, topic) (raylog_group_lag_seconds) > 600
         for: 2m

@@ -8,4 +8,5 @@ Gateways use this package for client requests, and leaders use it to call each o
 - ``leader_channels`` manages the connections to all leaders, and ``leader_channel`` is one such connection. ``budget``
   counts the bytes in flight, and ``backlog`` each client's unread requests. ``reach`` detects unreachable nodes.
 - ``zone_traffic`` counts cross-zone bytes, and ``crossings`` attributes them to clients and topics.
+- ``relay_probe`` examines the relay's folder for ``raylog doctor``.
 """

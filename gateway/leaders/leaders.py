@@ -13,6 +13,7 @@ from typing import Any
 from raylog.gateway.leaders.crossings import Crossings
 from raylog.gateway.leaders.leader_channels import Connect, LeaderChannels
 from raylog.gateway.leaders.reach import Reach
+from raylog.gateway.leaders.relay_probe import RelayProbe
 from raylog.gateway.leaders.router import Router
 from raylog.gateway.leaders.routing import RouteFollower
 from raylog.gateway.leaders.work_meter import WorkMeter
@@ -116,8 +117,9 @@ class Leaders:
         self.router = Router(
             self.routes, self.channels, zone=zone, object_wals=object_wals, straggler_s_max=limits.straggler_s_max
         )
-        self.crossings = Crossings(limits.crossings_max)
+        self.crossings = Crossings(limits.crossings_max, relay)
         """Which clients and topics cause traffic between zones."""
+        self.relay_probe = None if relay is None else RelayProbe(relay)
         self.work = WorkMeter()
         self._reach = Reach(self.routes, self.channels, clock, log)
 

@@ -18,6 +18,7 @@ from raylog.doctor.checks.branches import described, is_forgotten
 from raylog.doctor.examine import examine
 from raylog.doctor.facts import BucketFacts, ClusterFacts, Probe
 from raylog.doctor.findings import Finding, Severity, command, count, quoted
+from raylog.doctor.relay_facts import RelayNode, describe_probe
 from raylog.model.errors import InvalidError
 
 DoctorTimeout = Annotated[
@@ -65,7 +66,8 @@ def doctor(
         bool,
         typer.Option(
             "--probe",
-            help="Also write records and read them back, in a temporary topic for each WAL class in use.",
+            help="Also write records and read them back, in a temporary topic for each WAL class in use. If the "
+            "cluster has a relay, measure its file system from each zone.",
         ),
     ] = False,
     strict: Annotated[
@@ -88,6 +90,7 @@ def doctor(
 
     facts: BucketFacts | ClusterFacts
     probes: Sequence[Probe] = ()
+    relay: Sequence[RelayNode] = ()
     if store is not None and probe:
         raise InvalidError("--probe needs a running cluster, and --store examines a bucket: give only one of them.")
     if store is not None:
@@ -99,18 +102,22 @@ def doctor(
 
         options = _options(cluster.bootstrap)
         facts = gather_cluster_facts(cluster, metrics=metrics, seconds=seconds, options=options, probe=probe)
-        probes = facts.probes
+        probes, relay = facts.probes, facts.relay
     findings = examine(facts)
     if json:
         branches = [asdict(branch) for branch in facts.branches]
         report = {"findings": list(map(asdict, findings)), "branches": branches, "unseen": list(facts.unseen)}
         if isinstance(facts, ClusterFacts) and facts.zone_costs:
             report["zone_traffic"] = list(map(asdict, facts.zone_costs))
+        if relay:
+            report["relay"] = list(map(asdict, relay))
         print_json(report | {"probes": list(map(asdict, probes))} if probe else report)
     else:
         for each in probes:
             if each.failed_step is None:
                 say(f"The probe wrote and read back {count(each.partitions, 'record')} with {each.wal_name}.")
+        for sentence in describe_probe(relay):
+            say(sentence)
         _print(findings, facts.unseen)
         for branch in facts.branches:
             if not is_forgotten(branch):  # forgotten branches already appear in a finding

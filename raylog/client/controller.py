@@ -16,6 +16,7 @@ from raylog.model.crossings import ZONE_TRAFFIC_RESOURCE, Crossing
 from raylog.model.errors import InvalidError, RaylogError, RetryError
 from raylog.model.links import LINK_RESOURCE
 from raylog.model.load import PRODUCER_RESOURCE, Producer, by_client
+from raylog.model.relay_reports import RELAY_PROBE_RESOURCE, RELAY_STATUS
 from raylog.model.routing import BrokerEndpoint
 from raylog.model.standby import PRIMARY_LINK, READ_ONLY
 from raylog.model.tables import TABLE_RESOURCE
@@ -33,6 +34,7 @@ _KINDS: Final = {
     LINK_RESOURCE: "links",
     TABLE_RESOURCE: "tables",
     PRODUCER_RESOURCE: "producers",
+    RELAY_PROBE_RESOURCE: "relay",
     ZONE_TRAFFIC_RESOURCE: "traffic between zones",
 }
 
@@ -193,6 +195,17 @@ def zone_costs_of(cluster: Cluster) -> list[ZoneCost]:
     """Return the recent traffic between zones by client, topic and cause, the largest first."""
     shown = _fetch_report(cluster, ZONE_TRAFFIC_RESOURCE, "")
     return zone_costs(map(Crossing.of, shown["crossings"]), shown["dollars_per_gib"])
+
+
+def relay_status_of(cluster: Cluster) -> dict[str, Any] | None:
+    """Return the status of the bootstrap server's relay, or None if it has none."""
+    status: dict[str, Any] | None = _fetch_report(cluster, ZONE_TRAFFIC_RESOURCE, RELAY_STATUS).get(RELAY_STATUS)
+    return status
+
+
+def probe_relay(cluster: Cluster, step: str) -> dict[str, Any]:
+    """Run a step of the relay's probe on the bootstrap server, and return its outcome."""
+    return dict(_fetch_report(cluster, RELAY_PROBE_RESOURCE, step))
 
 
 def versions_of(cluster: Cluster) -> dict[str, Any]:

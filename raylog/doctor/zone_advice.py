@@ -8,10 +8,13 @@ from typing import Final, NamedTuple
 
 from raylog.model.crossings import Cause, Crossing
 
+DOLLARS_MIN: Final = 10.0
+"""The minimum monthly cost to report. Metadata requests and new consumers' first fetches stay far below this."""
 _GIB_A_MONTH: Final = 730 * 3600 / 2**30
 """The GiB transferred in a month at one byte per second."""
-_OBJECT_WAL: Final = (
-    "Set the topic's raylog.wal to a class with an object WAL, if its producers can accept the higher latency."
+_WAL_REMEDY: Final = (
+    "Set the topic's raylog.wal to a class with an object WAL, if its producers can accept the higher latency. "
+    "Otherwise use a regional file system with --relay, and batches of at least 4 KiB."
 )
 
 
@@ -35,7 +38,7 @@ _EXPLANATIONS: Final[dict[str, _Explanation]] = {
         "Set raylog.produce.path=auto, which uses the bucket when that is cheaper, and then adds one PUT to the "
         "latency.",
     ),
-    Cause.PRODUCE_WAL: _Explanation("Topics with a file or zones WAL send produced records across zones.", _OBJECT_WAL),
+    Cause.PRODUCE_WAL: _Explanation("Topics with a file or zones WAL send produced records across zones.", _WAL_REMEDY),
     Cause.PRODUCE_RATE: _Explanation(
         "Gateways with little traffic send produced records across zones.",
         "No action is needed: at this rate, uploads to the bucket would cost more.",
@@ -49,7 +52,7 @@ _EXPLANATIONS: Final[dict[str, _Explanation]] = {
         "Check the producers for rejected records, such as those with missing keys or timestamps out of range.",
     ),
     Cause.FETCH_WAL: _Explanation(
-        "Consumers of topics with a file or zones WAL read the newest records across zones.", _OBJECT_WAL
+        "Consumers of topics with a file or zones WAL read the newest records across zones.", _WAL_REMEDY
     ),
     Cause.FETCH_OTHER: _Explanation(
         "Leaders send records across zones instead of pointing to the bucket.",
@@ -59,6 +62,13 @@ _EXPLANATIONS: Final[dict[str, _Explanation]] = {
     Cause.UPGRADE: _Explanation(
         "Records cross zones because the cluster's upgrade is not finished.",
         "Upgrade all nodes, then run 'raylog upgrade finish'.",
+    ),
+    Cause.RELAY_FALLBACK: _Explanation(
+        "The relay falls back to sockets.", "Run 'raylog doctor --probe', which names the cause."
+    ),
+    Cause.RELAY_STRAGGLERS: _Explanation(
+        "The relay uses sockets in place of its slowest file operations.",
+        "No action is needed: this keeps the latency low.",
     ),
 }
 _OF_A_LATER_VERSION: Final = _Explanation(

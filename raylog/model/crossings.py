@@ -34,6 +34,10 @@ class Cause(StrEnum):
     """The leader sent records of a topic with an object WAL, instead of a read plan."""
     UPGRADE = "upgrade"
     """The path that avoids the traffic needs a newer metadata version."""
+    RELAY_FALLBACK = "relay_fallback"
+    """The relay sends much of a gateway's traffic over sockets."""
+    RELAY_STRAGGLERS = "relay_stragglers"
+    """The relay works, and uses sockets only in place of its slowest file operations."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

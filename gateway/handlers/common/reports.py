@@ -30,9 +30,10 @@ from raylog.model.admin import (
 )
 from raylog.model.crossings import ZONE_TRAFFIC_RESOURCE
 from raylog.model.errors import CorruptError, InvalidError, NotFoundError, RetryError
-from raylog.model.features import FEATURES_BY_VERSION, METADATA_VERSION
+from raylog.model.features import FEATURES_BY_VERSION, METADATA_VERSION, RELAY_SINCE
 from raylog.model.links import LINK_RESOURCE, Link, LinkDeletion, Promotion, Return, When
 from raylog.model.load import PRODUCER_RESOURCE
+from raylog.model.relay_reports import RELAY_PROBE_RESOURCE, RELAY_STATUS
 from raylog.model.schemas_topic import LINEAGE_RESOURCE
 from raylog.model.settings.config_key import ConfigEntry, ConfigSource, ConfigType
 from raylog.model.settings.zone_prices import zone_prices
@@ -102,6 +103,12 @@ async def _past(context: RequestContext, _name: str) -> object:
     return {"kept_s": await context.services.controller.kept_past_s()}
 
 
+async def _relay_probe(context: RequestContext, name: str) -> object:
+    if (probe := context.services.leaders.relay_probe) is None:
+        raise InvalidError("This broker has no relay: start the cluster with --relay FOLDER.")
+    return await probe.run(name)
+
+
 async def _tables(context: RequestContext, _name: str) -> object:
     tables = cast(list[dict[str, Any]], (await context.services.controller.status()).get("tables", []))
     # The reason for a rejection may quote the record.
@@ -123,7 +130,10 @@ async def _upgrade(context: RequestContext, _name: str) -> object:
     }
 
 
-async def _zone_traffic(context: RequestContext, _name: str) -> object:
+async def _zone_traffic(context: RequestContext, name: str) -> object:
+    if name == RELAY_STATUS:  # a separate request, because each broker has its own
+        probe, awaits_upgrade = context.services.leaders.relay_probe, context.table.metadata_version < RELAY_SINCE
+        return {} if probe is None else {RELAY_STATUS: probe.status() | {"awaits_upgrade": awaits_upgrade}}
     prices = zone_prices(context.services.store.url, context.routes.index.config)
     return {"crossings": await context.services.controller.crossings(), "dollars_per_gib": prices.between_zones_gib}
 
@@ -155,6 +165,9 @@ REPORTS: Final = {
         "producers",
         "Producers, their throughput, and whether their own settings limit it.",
         lambda context, _: context.services.controller.producers(),
+    ),
+    RELAY_PROBE_RESOURCE: _Report(
+        "Relay probes", "probe", "Measures this broker's relay folder: see 'raylog doctor --probe'.", _relay_probe
     ),
     TABLE_RESOURCE: _Report(
         "Tables",

@@ -28,6 +28,7 @@ from raylog.client.controller import (
 )
 from raylog.client.facts.commits import watch_commits
 from raylog.client.facts.probe import probe_cluster
+from raylog.client.facts.relay import gather_relay_facts
 from raylog.client.groups import all_groups, readable_positions
 from raylog.client.lag import Lag, lags_of, total
 from raylog.client.node_metrics import read_samples
@@ -211,7 +212,7 @@ def gather_cluster_facts(
 
     ``metrics`` lists the nodes' metrics URLs, or is None for the default port of each broker. ``options`` holds the
     command-line options to add to suggested commands. With ``probe``, also write records to temporary topics and read
-    them back. Raises RetryError if no bootstrap server responds.
+    them back, and measure the relay's file system. Raises RetryError if no bootstrap server responds.
     """
     reachability = _reachability(cluster)
     if reachability.reaches_no_broker:  # every further query would wait for its timeout
@@ -221,7 +222,7 @@ def gather_cluster_facts(
     try:
         if probe:  # first, so that the metrics include any exception that it causes
             probes = probe_cluster(cluster)
-        facts = _sample_cluster(cluster, metrics, seconds)
+        facts = _sample_cluster(cluster, metrics, seconds, probe=probe)
     except RetryError as error:
         if not reachability.errors:
             raise
@@ -264,7 +265,7 @@ def _connection_error(address: HostPort, timeout_s: float) -> str:
     return ""
 
 
-def _sample_cluster(cluster: Cluster, metrics: Sequence[str] | None, seconds: float) -> ClusterFacts:
+def _sample_cluster(cluster: Cluster, metrics: Sequence[str] | None, seconds: float, *, probe: bool) -> ClusterFacts:
     metadata = cluster.metadata()
     brokers = [Broker(host=node.host, port=node.port, zone=node.rack) for node in cluster.describe().nodes]
     real = [Broker(host=one.host, port=one.port, zone=one.rack) for one in describe_real_cluster(cluster).brokers]
@@ -296,10 +297,12 @@ def _sample_cluster(cluster: Cluster, metrics: Sequence[str] | None, seconds: fl
         queries["transaction timeouts"] = lambda: recent_timeouts(cluster, _TIMEOUTS_WITHIN_S)
         if len({broker.zone for broker in real}) > 1:
             queries["traffic between zones"] = lambda: zone_costs_of(cluster)
+            queries["the relay"] = lambda: gather_relay_facts(cluster, brokers, real, probe=probe)
     second = run_queries(queries, max(within_s, 2 * _LEADERLESS_S_MAX))
     settings = first.found.get("topic settings", {})
     leaderless = second.found.get("leaders", ())
     nodes, unread = second.found.get("metrics", ((), ()))
+    relay, unexamined = second.found.get("the relay", ((), ()))
     return ClusterFacts(
         seconds=time.monotonic() - began,
         brokers=brokers,
@@ -324,12 +327,13 @@ def _sample_cluster(cluster: Cluster, metrics: Sequence[str] | None, seconds: fl
         now_s=time.time(),
         producers=second.found.get("producers", ()),
         zone_costs=second.found.get("traffic between zones", ()),
+        relay=relay,
         branches=second.found.get("branches", ()),
         parent_fault=second.found.get("the parent of a branch", ""),
         nodes=nodes,
         access=_access(cluster),
         certificates=first.found.get("certificates", ()),
-        unseen=[*first.unseen, *second.unseen, *unread],
+        unseen=[*first.unseen, *second.unseen, *unread, *unexamined],
     )
 
 

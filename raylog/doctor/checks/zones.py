@@ -6,11 +6,11 @@ from typing import Final
 
 from raylog.doctor.facts import ClusterFacts
 from raylog.doctor.findings import Finding, Severity, checks, quoted, size
-from raylog.doctor.zone_advice import ZoneCost
+from raylog.doctor.zone_advice import DOLLARS_MIN, ZoneCost
 from raylog.model.crossings import Cause
 
-_DOLLARS_MIN: Final = 10.0
-"""The minimum monthly cost to report. Metadata requests and new consumers' first fetches stay far below this."""
+_NOT_REPORTED: Final = (Cause.PRODUCE_RATE, Cause.RELAY_STRAGGLERS, Cause.RELAY_FALLBACK)
+"""The first two need no action, and the last has its own check."""
 _BYTES_PER_S: Final = 1 << 20
 """The minimum cross-zone rate to report, about $50 a month on AWS. Bootstrap requests stay far below this."""
 _NAMED_MAX: Final = 3
@@ -20,10 +20,10 @@ _NAMED_MAX: Final = 3
 def traffic_between_zones(cluster: ClusterFacts) -> Iterator[Finding]:
     by_cause: defaultdict[str, list[ZoneCost]] = defaultdict(list)
     for cost in cluster.zone_costs:
-        if cost.cause != Cause.PRODUCE_RATE:  # the alternative costs more
+        if cost.cause not in _NOT_REPORTED:
             by_cause[cost.cause].append(cost)
     for costs in sorted(by_cause.values(), key=_dollars, reverse=True):
-        if _dollars(costs) >= _DOLLARS_MIN:
+        if _dollars(costs) >= DOLLARS_MIN:
             yield _finding(cluster, costs)
 
 
