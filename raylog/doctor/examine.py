@@ -10,6 +10,7 @@ from raylog.doctor.checks import (
     failures,
     nodes,
     partitions,
+    relay,
     standby,
     tables,
     topics,
@@ -18,7 +19,7 @@ from raylog.doctor.checks import (
 from raylog.doctor.facts import BucketFacts, ClusterFacts
 from raylog.doctor.findings import Finding, Severity, registered
 
-SUBJECTS = (failures, partitions, clients, zones, nodes, topics, tables, standby, bucket, bucket_mount, branches)
+SUBJECTS = (failures, partitions, clients, zones, relay, nodes, topics, tables, standby, bucket, bucket_mount, branches)
 """The modules that define checks. Importing one registers its checks. Findings of one severity are in this order."""
 
 

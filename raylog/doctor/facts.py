@@ -10,6 +10,7 @@ from enum import StrEnum
 from typing import Any, Final, NamedTuple
 
 from raylog.doctor.findings import command
+from raylog.doctor.relay_facts import RelayNode
 from raylog.doctor.zone_advice import ZoneCost
 from raylog.model.config import HostPort
 from raylog.model.load import Producer
@@ -303,6 +304,8 @@ class ClusterFacts:
     """The producers that gateways have seen recently."""
     zone_costs: Sequence[ZoneCost] = ()
     """The recent traffic between zones by client, topic and cause, the largest first."""
+    relay: Sequence[RelayNode] = ()
+    """Empty if no broker has a relay."""
     branches: Sequence[Branch] = ()
     parent_fault: str = ""
     """If the cluster is a branch that cannot use its parent, the reason and the remedy. Otherwise empty."""

@@ -27,6 +27,7 @@ from raylog.doctor.facts import (
     series,
 )
 from raylog.doctor.findings import registered
+from raylog.doctor.relay_facts import RelayNode
 from raylog.doctor.zone_advice import zone_costs
 from raylog.model.config import HostPort
 from raylog.model.crossings import Cause, Crossing
@@ -149,6 +150,11 @@ def loop(mean_s: float) -> ClusterFacts:
 def crossing(rate: float, zone: str) -> ClusterFacts:
     labels = {"link": "client", "crosses": "yes", "zone": "b", "peer_zone": zone, "direction": "sent"}
     return node(("raylog_gateway_zone_bytes_total", 10 * rate, labels))
+
+
+def relaying(fallback_mib_s: float = 0, **facts: Any) -> ClusterFacts:
+    node = RelayNode(address="10.0.0.7:9092", zone="a", **facts)
+    return ClusterFacts(relay=[node], zone_costs=caused("relay_fallback", ("app", fallback_mib_s)).zone_costs)
 
 
 def caused(cause: str, *rates: tuple[str | None, float], price: float = 0.02) -> ClusterFacts:
@@ -399,6 +405,13 @@ CASES: list[tuple[str, Any, str, Any]] = [
         "up to $103 a month",
         caused("client_unknown", ("app", 0.1)),
     ),
+    ("relay-fallback", relaying(2), "raylog doctor --probe", caused("relay_stragglers", ("app", 2))),
+    ("relay-fallback", relaying(2, seen_zones=("b",)), "slow at times", relaying(0.1, seen_zones=("b",))),
+    ("relay-fallback", relaying(2, problem="missing"), "2.0 MiB/s fall back to sockets, for $103", relaying()),
+    ("relay-fallback", relaying(2, awaits_upgrade=True), "raylog upgrade finish", relaying()),
+    ("relay-fallback", relaying(problem="silent"), "does not respond on 1 node", relaying()),
+    ("relay-fallback", relaying(problem="failed", error="No space left"), "No space left", relaying()),
+    ("relay-fallback", relaying(write_s=(0.002,), read_s=(0.3,)), "300.0 ms", relaying(write_s=(0.002, 0.002, 0.3))),
     ("retention-below-its-interval", topic(retention_ms="60000"), "5 min 0 s", topic(retention_ms="-1")),
     ("retention-below-its-interval", topic(retention_ms="0"), "'orders'", topic(retention_ms="0", name="__own")),
     (
