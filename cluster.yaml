@@ -4,7 +4,7 @@
 # min_workers by one.
 #
 # See docs/guides/cloud-vms.md for instructions. `raylog cost estimate` sizes the machines for a workload. deploy/aws
-# has the IAM policies, and variants of this file with a file WAL on EBS or EFS.
+# has the IAM policies, and variants of this file with a file WAL on EBS, EFS or FSx.
 #
 # Before the first `ray up`, create the bucket, one subnet per zone, and two instance profiles:
 #   raylog       with deploy/aws/bucket-policy.json

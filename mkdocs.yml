@@ -61,6 +61,7 @@ nav:
       - guides/proxy-protocol.md
       - guides/readiness.md
       - guides/zones.md
+      - guides/regional-file-system.md
       - guides/production-checklist.md
       - guides/testing.md
       - guides/monitoring.md

@@ -6,6 +6,9 @@
 # allows NFS (port 2049) from the security group `raylog`. Every node mounts the file system, so a leader process can
 # reach its WAL from any node in any zone.
 #
+# Give EFS Provisioned throughput. Elastic throughput charges for every byte, and costs many times as much under a
+# steady load (docs/guides/regional-file-system.md).
+#
 # Ray requires an authentication token. Create yours once with `ray get-auth-token --generate`, and `ray up` copies it
 # to the nodes.
 cluster_name: raylog

@@ -36,6 +36,7 @@ _OVERLAYS = {
     "aks-disk": ("aks", "disk"),
 }
 _VARIANTS = _OVERLAYS | {
+    "fsx": ("eks", "fsx"),
     "zones": ("eks", "zones"),
     "external": ("gke", "external"),
     "internal-tls": ("aks", "--set=listeners.internal.protocol=SSL,tls.secretName=certificate"),
@@ -182,6 +183,28 @@ def test_the_registry_is_reachable_with_its_listeners_security(variant: str, pro
         assert {"name": "registry", "port": port, "targetPort": "registry"} in objects["Service", name]["spec"]["ports"]
 
 
+@pytest.mark.parametrize("values", [("fsx",), ("efs", "--set=wal.default=efs,wal.shared.relay=true")])
+def test_every_broker_mounts_the_relays_folder(values: tuple[str, ...], tmp_path: Path) -> None:
+    documents = render("eks", *values)
+    config, (claim,) = start_config(documents, tmp_path), of_kind(documents, "PersistentVolumeClaim")
+    assert config.wal[config.default_wal].startswith(f"file://{config.relay}?")
+    assert ("PersistentVolume", claim["spec"]["volumeName"]) in by_name(documents)
+    for pod in (group["template"]["spec"] for group in groups(documents)[1:]):
+        assert pod["containers"][0]["volumeMounts"] == [{"name": "wal", "mountPath": config.relay}]
+        assert pod["volumes"] == [{"name": "wal", "persistentVolumeClaim": {"claimName": claim["metadata"]["name"]}}]
+
+
+def test_fsx_is_mounted_as_with_ray_up() -> None:
+    (spec,) = (volume["spec"] for volume in of_kind(render("eks", "fsx"), "PersistentVolume"))
+    mount = f"-o {','.join(spec['mountOptions'])} {spec['nfs']['server']}:{spec['nfs']['path']} "
+    assert mount in "".join(load(DEPLOY / "aws" / "cluster-fsx.yaml")["worker_start_ray_commands"])
+
+
+def test_the_relay_can_be_turned_off_explicitly() -> None:
+    (config_map,) = of_kind(render("eks", "fsx", "--set=config.relay="), "ConfigMap")
+    assert tomllib.loads(config_map["data"]["raylog.toml"])["relay"] == ""
+
+
 def test_load_balancers_serve_the_advertised_port() -> None:
     objects = by_name(render(*_VARIANTS["everything"]))
     for name, group in {"raylog-external": None, "raylog-external-b": "b"}.items():
@@ -297,6 +320,9 @@ def test_another_release_refers_only_to_its_own_objects() -> None:
         ("eks ebs", "wal.disks.class=object", "the same name"),
         ("eks ebs", "wal.shared.existingClaim=nfs", "the same mountPath"),
         ("eks efs", "wal.shared.existingClaim=nfs", "set only one"),
+        ("eks efs", "wal.shared.nfsExport=server:/fsx", "set only one"),
+        ("eks fsx", "wal.shared.nfsExport=server", "nfsExport"),
+        ("eks", "wal.shared.relay=true", "relay needs a file system"),
         ("gke disk", "wal.disks.volumes.c1=c", "replicaZones to 'c'"),
         ("eks external", "listeners.external.port=70000", "port"),
         ("eks external", "listeners.external.host=", "host is empty"),

@@ -23,7 +23,7 @@ from tests.deploy.manifests import DEPLOY, REPOSITORY, load
 
 pytestmark = pytest.mark.long
 
-_CLUSTERS = (REPOSITORY / "cluster.yaml", DEPLOY / "aws" / "cluster-ebs.yaml", DEPLOY / "aws" / "cluster-efs.yaml")
+_CLUSTERS = (REPOSITORY / "cluster.yaml", *sorted(DEPLOY.glob("aws/cluster-*.yaml")))
 _ZONE = "us-east-1a"
 _S3_ACTIONS = {
     *("ListBucket", "ListBucketVersions", "DeleteObjectVersion"),
@@ -72,7 +72,7 @@ def test_the_clusters_differ_only_in_their_wal_and_initial_size() -> None:
         return {key: value for key, value in cluster.items() if not key.endswith("commands")}
 
     first, *others = (shared_part(load(path)) for path in _CLUSTERS)
-    assert others == [first, first]
+    assert others == [first] * 3
 
 
 @pytest.mark.parametrize("path", sorted((DEPLOY / "aws").glob("*-policy.json")), ids=lambda path: path.name)

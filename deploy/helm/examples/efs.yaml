@@ -1,4 +1,6 @@
 # Add to eks.yaml for a file WAL on an existing EFS file system, for topics with raylog.wal=efs.
+# Give EFS Provisioned throughput. Elastic throughput charges for every byte, and costs many times as much under a
+# steady load (docs/guides/regional-file-system.md).
 wal:
   shared:
     class: efs

@@ -70,14 +70,20 @@ wal:
     storageClass: ""
     # On Google Cloud, the two keys of `zones` between which the disks are replicated.
     replicaZones: []
-  # A file WAL on a file system that all brokers mount. Set either efsVolumeHandle or existingClaim.
+  # A file WAL on a file system that all brokers mount. Set one of nfsExport, efsVolumeHandle and existingClaim.
   shared:
     class: shared
+    # SERVER:/PATH of an NFS 4.1 export with the option `sync`, that user 1000 can write to, as on FSx for OpenZFS.
+    nfsExport: ""
     # The ids of an EFS file system and of its access point for user 1000: fs-…::fsap-…
+    # Give it Provisioned throughput, because Elastic throughput charges for every byte.
     efsVolumeHandle: ""
     # A ReadWriteMany claim on NFS, with the mount option `hard`, that user 1000 can write to.
     existingClaim: ""
     mountPath: /mnt/raylog-wal
+    # Also passes records between zones through this file system. docs/guides/regional-file-system.md explains how to
+    # change this in a running cluster.
+    relay: false
 
 # A protocol is PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL. clientCertificates enables mutual TLS.
 listeners:

@@ -11,7 +11,9 @@ namespace: {{ (first .).Release.Namespace | quote }}
 
 {{/* The name of the shared WAL's claim, or nothing if there is no such WAL. */}}
 {{- define "raylog.sharedClaim" -}}
-{{ if .Values.wal.shared.efsVolumeHandle }}{{ .Release.Name }}-efs{{ else }}{{ .Values.wal.shared.existingClaim }}{{ end }}
+{{ if .Values.wal.shared.efsVolumeHandle }}{{ .Release.Name }}-efs
+{{- else if .Values.wal.shared.nfsExport }}{{ .Release.Name }}-nfs
+{{- else }}{{ .Values.wal.shared.existingClaim }}{{ end }}
 {{- end }}
 
 {{/*

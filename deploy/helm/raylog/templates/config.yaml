@@ -61,6 +61,9 @@ listener.name.{{ $name }}.ssl.client.auth: required
 {{- $_ = set $settings "registry_listener" "EXTERNAL" }}
 {{- end }}
 {{- end }}
+{{- if .Values.wal.shared.relay }}
+{{- $_ = set $settings "relay" .Values.wal.shared.mountPath }}
+{{- end }}
 {{- if .Values.scalingPolicy }}
 {{- $_ = set $settings "scaling_policy" "/etc/raylog/scaling_policy.py" }}
 {{- end }}

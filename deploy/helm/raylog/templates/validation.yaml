@@ -54,12 +54,14 @@
 {{- end }}
 {{- if include "raylog.sharedClaim" . }}
   {{- $classes = append $classes $shared.class }}
-  {{- if and $shared.efsVolumeHandle $shared.existingClaim }}
-    {{- fail "wal.shared has both efsVolumeHandle and existingClaim: set only one." }}
+  {{- if gt (len (compact (list $shared.nfsExport $shared.efsVolumeHandle $shared.existingClaim))) 1 }}
+    {{- fail "wal.shared has several of nfsExport, efsVolumeHandle and existingClaim: set only one." }}
   {{- end }}
   {{- if and $disks.volumes (eq $disks.mountPath $shared.mountPath) }}
     {{- fail "wal.disks and wal.shared have the same mountPath: change it for the class that you are adding." }}
   {{- end }}
+{{- else if $shared.relay }}
+  {{- fail "wal.shared.relay needs a file system: set wal.shared.nfsExport, efsVolumeHandle or existingClaim." }}
 {{- end }}
 {{- if ne (len $classes) (len (uniq $classes)) }}
   {{- fail "Two WAL classes have the same name: change wal.disks.class or wal.shared.class." }}

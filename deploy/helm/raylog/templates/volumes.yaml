@@ -39,32 +39,41 @@ spec:
   resources:
     requests: {storage: {{ $disks.size }}}
 {{- end }}
-{{- with .Values.wal.shared.efsVolumeHandle }}
+{{- $shared := .Values.wal.shared }}
+{{- if or $shared.efsVolumeHandle $shared.nfsExport }}
+{{- $name := include "raylog.sharedClaim" . }}
 ---
 apiVersion: v1
 kind: PersistentVolume
 metadata:
-  name: {{ $.Release.Name }}-efs
+  name: {{ $name }}
   annotations: {helm.sh/resource-policy: keep}
 spec:
-  # Kubernetes requires a size, which EFS ignores.
+  # Kubernetes requires a size, which NFS ignores.
   capacity: {storage: 100Gi}
   accessModes: [ReadWriteMany]
   persistentVolumeReclaimPolicy: Retain
   storageClassName: ""
+  {{- if $shared.nfsExport }}
+  mountOptions: [nfsvers=4.1, hard, timeo=600, nconnect=16, rsize=1048576, wsize=1048576]
+  nfs:
+    server: {{ splitList ":" $shared.nfsExport | first | quote }}
+    path: {{ splitList ":" $shared.nfsExport | last | quote }}
+  {{- else }}
   mountOptions: [tls]
   csi:
     driver: efs.csi.aws.com
-    volumeHandle: {{ quote . }}
+    volumeHandle: {{ quote $shared.efsVolumeHandle }}
+  {{- end }}
 ---
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
-  {{- include "raylog.metadata" (list $ "-efs") | nindent 2 }}
+  {{- include "raylog.metadata" (list . (trimPrefix .Release.Name $name)) | nindent 2 }}
   annotations: {helm.sh/resource-policy: keep}
 spec:
   storageClassName: ""
-  volumeName: {{ $.Release.Name }}-efs
+  volumeName: {{ $name }}
   accessModes: [ReadWriteMany]
   resources:
     requests: {storage: 100Gi}
