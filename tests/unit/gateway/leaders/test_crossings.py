@@ -1,7 +1,11 @@
 """The tally of traffic between zones is bounded, and loses no bytes."""
 
+from collections import Counter
+from types import SimpleNamespace
+
 from raylog.gateway.leaders.crossings import Crossings
 from raylog.model.crossings import Cause
+from raylog.protocol.relay.messages import Way
 
 
 def rows(tally, named_max=10):
@@ -40,3 +44,21 @@ def test_a_burst_is_averaged_and_then_forgotten():
     assert rows(tally) == [("upgrade", "app", "orders", 10.0)]
     tally.close_window(10.0)
     assert rows(tally) == []
+
+
+def test_relayed_bytes_are_left_out_and_a_fallback_is_reported_while_it_is_recent():
+    relay = SimpleNamespace(sent_bytes=Counter(), received_bytes=Counter())
+    tally = Crossings(100, relay)
+
+    def window(sent, received):
+        for cause in Cause.CLIENT_ELSEWHERE, Cause.PRODUCE_WAL, Cause.FETCH_WAL:
+            tally.add(cause, "app", "orders", 1000)
+        relay.sent_bytes.update(sent)
+        relay.received_bytes.update(received)
+        tally.close_window(1.0)
+        return {cause: rate for cause, _, _, rate in rows(tally)}
+
+    mixed = window({Way.RING: 300, Way.SOCKET: 500}, {Way.WAL: 990, Way.SOCKET: 10})
+    assert mixed == {"client_elsewhere": 1000, "relay_fallback": 500, "produce_wal": 200, "relay_stragglers": 10}
+    later = [window({Way.RING: 1010}, {Way.WAL: 1010}) for _ in range(6)]
+    assert later[-1] == {"client_elsewhere": 1000} != later[-2]
