@@ -22,7 +22,7 @@ from raylog.bucket.source import Source
 from raylog.bucket.split_reader import SplitReader
 from raylog.leader.write.produce import ProduceRequests
 from raylog.model.admin import ConfigAlteration, ConfigChange, Move
-from raylog.model.limits import GatewayLimits, Limits
+from raylog.model.limits import GatewayLimits, Limits, RelayLimits
 from raylog.model.runtime.clock import SystemClock
 from raylog.model.runtime.logs import role_logger
 from raylog.tables.catalog import open_catalog
@@ -31,6 +31,7 @@ from tests.containers.lasting_faults import LASTING, Probes
 from tests.containers.scraped_cluster import SCRAPE_S, simulate
 from tests.deploy.manifests import DEPLOY
 from tests.sim import kafka
+from tests.sim.relay.file_system import FileFault
 
 _RULES = DEPLOY / "prometheus" / "alerts.yaml"
 _OUTAGE = ("RaylogOfflinePartitions", "RaylogLeaderProcessesDown")
@@ -252,6 +253,31 @@ async def a_leader_is_short_of_cpu(site):
 async def a_gateway_is_short_of_cpu(site):
     cluster, _ = await healthy(site)
     await overload(site, cluster, cluster.gateways[0], "RaylogGatewaysOverloaded")
+
+
+@fires("RaylogRelayFallback")
+async def the_file_server_pauses_and_a_node_later_loses_its_mount(site):
+    limits = Limits(relay=RelayLimits(ring_bytes=8 << 20))
+    cluster, client = await site.start(has_zones=True, has_relay=True, limits=limits)
+    await kafka.ensure_topic(client, "events", 2, {"raylog.produce.path": "leader"})
+
+    async def produce():
+        """Keep resending a batch to each zone's leader, which stores it only once."""
+        batch = kafka.batch_of(["x" * 700_000], site.clock.wall_ms(), producer_id=1, producer_epoch=0, base_sequence=0)
+        while True:
+            for partition in range(2):
+                sent = kafka.send_batch(await client.connection(), kafka.Part("events", partition), batch)
+                assert kafka.produce_outcome(await sent)[0] is ErrorCode.none
+            await asyncio.sleep(2)
+
+    producing = asyncio.ensure_future(produce())
+    cluster.file_system.inject(FileFault.STALLED, 60)
+    await site.expect(for_s=210)
+    cluster.file_system.inject(FileFault.UNMOUNTED, 720, cluster.gateways[0].node)
+    await site.expect(for_s=600)
+    await site.expect("RaylogRelayFallback", within_s=90)
+    await site.expect(within_s=135)
+    assert producing.cancel()
 
 
 @fires("RaylogGroupLagging")
