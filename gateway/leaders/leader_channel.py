@@ -169,6 +169,9 @@ class LeaderChannel(RelayingProtocol):
         self._buffered: list[_InFlight] = []
         """The requests in the write buffer that can become late, other than Produce requests."""
         self._buffered_since_s = 0.0
+        self._swept_s = clock.monotonic()
+        self._resumed_s = -_NEVER
+        """When a gap between two calls of ``expire`` last showed that the process had been suspended."""
         self._lingering: list[Buffer] = []
         """Frames that wait for others to share their write."""
         self._linger_timer: asyncio.TimerHandle | None = None
@@ -309,6 +312,9 @@ class LeaderChannel(RelayingProtocol):
         An expired request still counts against the limit on bytes in flight to this leader, until its response arrives.
         Otherwise unsent data would grow without bound for a leader that has stopped reading.
         """
+        if now - self._swept_s > _SUSPENDED_S:
+            self._resumed_s = now
+        self._swept_s = now
         for request in self._in_flight.values():
             if request.deadline < now:
                 request.deadline = _NEVER
@@ -336,7 +342,10 @@ class LeaderChannel(RelayingProtocol):
             self.write(waiting)
 
     def may_send_after(self, waited_s: float) -> bool:
-        return waited_s <= _SUSPENDED_S or not self._has_late_produce()
+        """Only a suspension counts. A request that waits for a slow leader would also wait in the socket."""
+        now_s = self._clock.monotonic()
+        was_suspended = now_s - self._swept_s > _SUSPENDED_S or now_s - self._resumed_s <= waited_s
+        return waited_s <= _SUSPENDED_S or not (was_suspended and self._has_late_produce())
 
     def _has_late_produce(self) -> bool:
         return bool(self._chains) and any(one.response.done() or one.is_late for one in self._in_flight.values())

@@ -106,7 +106,11 @@ class FolderFiles:
 
     def _create(self, name: str, size_bytes: int) -> None:
         file = self._open_direct(name, os.O_WRONLY | os.O_CREAT | os.O_EXCL)
-        os.ftruncate(file.fd, size_bytes)
+        try:
+            os.ftruncate(file.fd, size_bytes)
+        except OSError:
+            (self._folder / name).unlink()
+            raise
         self._open[name, os.O_WRONLY] = file
 
     def _write(self, name: str, position: int, content: bytes) -> None:

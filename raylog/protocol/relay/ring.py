@@ -15,10 +15,13 @@ from raylog.protocol.relay.files import RelayFiles
 from raylog.protocol.relay.timed_calls import TimedCalls
 
 WRITES_MAX: Final = 4
+_QUEUED_S_MAX: Final = 0.2
+"""How long a chunk waits for a server that responds in time, but lacks the throughput."""
 
 
 class Waiting(Protocol):
     size_bytes: int
+    queued_s: float
 
     def seal(self) -> bytes:
         """Return the bytes to write. The chunk may grow until then."""
@@ -42,6 +45,7 @@ class Ring:
         self.name: str | None = None
         """Set once the file exists."""
         self._files = files
+        self._clock = clock
         self._size_bytes = size_bytes
         self._write_bytes_max = write_bytes_max
         self._calls = TimedCalls(clock, on_error)
@@ -63,7 +67,8 @@ class Ring:
 
     def _start_writes(self) -> None:
         self._is_scheduled = False
-        while self._waiting and not self.is_available:
+        oldest_s = self._clock.monotonic() - _QUEUED_S_MAX
+        while self._waiting and (not self.is_available or self._waiting[0].queued_s < oldest_s):
             self._waiting.popleft().fall_back()
         while self._waiting and self.name is not None and len(self._in_flight) < WRITES_MAX:
             group = [self._waiting.popleft()]

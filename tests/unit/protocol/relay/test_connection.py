@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from pathlib import Path
 from random import Random
 from unittest.mock import Mock, patch
@@ -204,6 +205,17 @@ async def test_a_server_that_is_always_slow_is_still_used():
         leader.relay.received_bytes.clear()
         await gateway.send(20, gap_s=0.1)
         assert set(leader.relay.received_bytes) == {Way.RING}
+
+
+@in_virtual_time
+async def test_a_server_that_lacks_throughput_builds_no_backlog():
+    async with connected() as (gateway, leader, files):
+        files.delay_s = lambda kind: 0.15 if kind == "write" else 0.002
+        gateway._relay_sender._limits = replace(LIMITS, write_bytes_max=1)
+        gateway.relay.ring._write_bytes_max = 1
+        await gateway.send(40, gap_s=0.001)
+        await asyncio.sleep(0.5)
+        assert len(leader.frames) == 40
 
 
 @in_virtual_time
