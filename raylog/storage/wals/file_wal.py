@@ -385,8 +385,8 @@ class FileWal:
         assert self._segments is not None and self._pool is not None, "start() must be called first"
         # Keep earlier epochs' segments until one of our own, whose header has the cuts, is durable. Without the cuts, a
         # fenced writer's late entries would be recovered. Recovered entries precede ours, so once one of ours is
-        # flushed, all of them are.
-        if self._leftovers is not None and self._flushed_lsn > 0 and self._synced_lsn > 0:
+        # flushed, all of them are. On a file server the claim suffices, as the first commit may need their space.
+        if self._leftovers is not None and self._flushed_lsn > 0 and (self._synced_lsn > 0 or self._handles_stalls):
             self._pool.schedule_removal(self._leftovers.names)
             self._leftovers = None
         if self._is_bypassed:

@@ -157,3 +157,18 @@ async def test_a_writer_is_fenced_through_a_replaced_file(server: Server, replac
     await old.wal.close()
     await server.recovered(3)
     assert len(server.waits_s) == 1
+
+
+async def test_a_flush_frees_the_earlier_segments_that_fill_the_server(server: Server, monkeypatch) -> None:
+    monkeypatch.setattr(file_wal, "_FULL_RETRY_S", 0.001)
+    old = await server.open(1)
+    await write(old, 1)
+    await old.wal.close()
+    writer, pwritev = await server.open(2), os.pwritev
+    filler = server.fence.with_name(wal_pool.segment_name(1, 1))
+    monkeypatch.setattr(os, "pwritev", lambda *args: raises(errno.EDQUOT)() if filler.exists() else pwritev(*args))
+    writer.wal.append(entry(1))
+    writer.wal.flushed(1)
+    await write(writer, 2)
+    await writer.wal.close()
+    assert (await server.recovered(3))[-1] == 2
