@@ -100,12 +100,15 @@ class Partition(PartitionView):
         Return the unflushed batches, which are durable and must go to the tail cache and the next slot. The WAL does
         not store append times, so ``now_ms`` is used, which makes producers expire late rather than early. Raises
         CorruptError if the batches leave a gap.
+
+        A batch from before the log's latest leader epoch is skipped. If it is not in the log, a fenced leader wrote it
+        after its successor's recovery, and never acknowledged it.
         """
         assert self._leader_epoch == NO_EPOCH
         found = []
         view = memoryview(records)
         for header in with_bridges(headers):
-            if header.last_offset < self._log_end_offset:
+            if header.last_offset < self._log_end_offset or header.leader_epoch < self._epochs.latest:
                 continue
             if header.base_offset == self.log_start_offset:
                 self._skip_deleted()

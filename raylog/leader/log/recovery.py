@@ -270,7 +270,12 @@ async def _replay_batches(entry: WalEntry, state: LogState, tail: _Tail, now_ms:
         # WAL.
         return
     records = entry.parts[0] if len(entry.parts) == 1 else b"".join(entry.parts)
-    batches = led.core.replay_batches(records, list(headers(records)), now_ms=now_ms)
+    found = list(headers(records))
+    if entry.epoch is not None and found[0].leader_epoch > led.epoch_base + entry.epoch:
+        # A fenced writer took the partition over, unseen by its successor, which repeated the takeover with a lower
+        # base. Both may have used the same leader epoch, so ``replay_batches`` cannot tell their batches apart.
+        return
+    batches = led.core.replay_batches(records, found, now_ms=now_ms)
     if batches:
         await tail.add(entry.partition, batches)
 

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from raylog.model.ids import Lsn, TopicPartition
+from raylog.model.ids import LogEpoch, Lsn, TopicPartition
 from raylog.model.runtime.buffers import Buffer
 
 
@@ -12,6 +12,7 @@ class WalEntry:
     a timestamp for the following batches (``raylog.storage.append_times``).
 
     Concatenated, the ``parts`` are whole record batches with their offsets, or the encoded adoption or timestamp.
+    ``epoch`` is the writer's log epoch if the entry was recovered from a file WAL.
     """
 
     lsn: Lsn
@@ -19,6 +20,7 @@ class WalEntry:
     parts: tuple[Buffer, ...]
     size_bytes: int
     is_take_over: bool
+    epoch: LogEpoch | None
 
     def __init__(
         self,
@@ -33,3 +35,4 @@ class WalEntry:
         self.parts = parts
         self.size_bytes = size_bytes
         self.is_take_over = is_take_over
+        self.epoch = None

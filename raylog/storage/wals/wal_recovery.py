@@ -8,8 +8,11 @@
 - Suppose that writer B took over from writer A, and is the newest writer to have written a header. B's headers record
   the last entry that B recovered from A (the *cut*). A's entries are recovered only up to the cut, because A was fenced
   before it could acknowledge any later ones.
+- B may flush records and crash before its first header. A's late entries are then recovered, and the leader discards
+  those that B's records supersede (``raylog.leader.log.recovery``).
 """
 
+import errno
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import closing
 from dataclasses import dataclass
@@ -26,6 +29,7 @@ from raylog.storage.wals.wal_format import (
     decode_entries,
     decode_segment_header,
     entry_bytes,
+    highest_fence_mark,
     truncated_entry_bytes,
 )
 from raylog.storage.wals.wal_pool import Offload, epoch_of
@@ -95,6 +99,10 @@ def find_leftovers(disk: WalDisk, leader_id: LeaderId, epoch: LogEpoch) -> Lefto
         if segment.header.epoch == newest:
             limits.update(segment.header.cuts)
     blank_names = [name for name, segment in inspected if segment is None]
+    # A newer writer may have started since the caller checked the fence. It will commit entries to its blank files.
+    has_newer = any((epoch_of(name) or 0) > epoch for name in blank_names)
+    if has_newer and (fence := highest_fence_mark(disk.read_fence(), leader_id)) > epoch:
+        raise FencedError(f"The WAL is held by epoch {fence}, which is newer than this writer's epoch {epoch}.")
     disk.set_aside(blank_names)
     return Leftovers(
         epochs=tuple(_old_epochs(segments, limits)),
@@ -147,6 +155,7 @@ async def replay(
                 break
             next_lsn = Lsn(entries[-1].lsn + 1)
             for entry in entries:
+                entry.epoch = old.epoch
                 yield entry
         cuts[old.epoch] = Lsn(next_lsn - 1 if old.last_lsn is None else min(next_lsn - 1, old.last_lsn))
     await finish(cuts)
@@ -163,19 +172,28 @@ def read_segment(disk: WalDisk, old: OldEpoch, index: int, next_lsn: Lsn) -> lis
     if segment.header.first_lsn != next_lsn:
         return []
     try:
-        file = disk.open(segment.name)
+        with closing(disk.open(segment.name)) as file:
+            return _read_open_segment(file, old, index, next_lsn)
     except FileNotFoundError:
         return None
-    with closing(file):
-        entries = _entries(file, segment.header, next_lsn)
-        taken = list(takewhile(lambda entry: old.last_lsn is None or entry.lsn <= old.last_lsn, entries))
-        # A writer that is unaware of the fence may have added unsynced entries since the file was opened.
-        file.sync()
-        is_last = index + 1 == len(old.segments)
-        end_lsn = taken[-1].lsn + 1 if taken else next_lsn
-        if not is_last and end_lsn != old.segments[index + 1].header.first_lsn and _header(file) != segment.header:
+    except OSError as error:
+        # On NFS, a file that another machine deletes becomes stale even while it is open.
+        if error.errno == errno.ESTALE and segment.name not in disk.names():
             return None
-        return taken
+        raise
+
+
+def _read_open_segment(file: SegmentFile, old: OldEpoch, index: int, next_lsn: Lsn) -> list[WalEntry] | None:
+    segment = old.segments[index]
+    entries = _entries(file, segment.header, next_lsn)
+    taken = list(takewhile(lambda entry: old.last_lsn is None or entry.lsn <= old.last_lsn, entries))
+    # A writer that is unaware of the fence may have added unsynced entries since the file was opened.
+    file.sync()
+    is_last = index + 1 == len(old.segments)
+    end_lsn = taken[-1].lsn + 1 if taken else next_lsn
+    if not is_last and end_lsn != old.segments[index + 1].header.first_lsn and _header(file) != segment.header:
+        return None
+    return taken
 
 
 def _entries(file: SegmentFile, header: SegmentHeader, lsn: Lsn) -> Iterator[WalEntry]:

@@ -1,13 +1,17 @@
 """What is recovered from a file WAL whose writer goes on, not knowing that it is fenced."""
 
+import errno
+from contextlib import nullcontext, suppress
 from itertools import pairwise
 
 import pytest
 
-from raylog.model.ids import LogEpoch
-from raylog.storage.wals.wal_disk import PosixDisk
+from raylog.model.errors import FencedError
+from raylog.model.ids import LeaderId, LogEpoch
+from raylog.storage.wals.wal_disk import PosixDisk, PosixSegment
 from raylog.storage.wals.wal_format import HEADER_BYTES_MAX, decode_segment_header
-from tests.unit.storage.wals.writer import SEGMENT_BYTES, Writer, entry
+from raylog.storage.wals.wal_recovery import find_leftovers
+from tests.unit.storage.wals.writer import SEGMENT_BYTES, Writer, entry, turn_until
 
 LAST_LSN = 12
 
@@ -93,3 +97,36 @@ async def test_what_is_corrupt_in_a_segment_that_nobody_gave_up_ends_the_epoch(
     assert all(following == lsn + 1 for lsn, following in pairwise(found))
     assert found[-1] < first_lsns[names[2]] - 1
     await taker.wal.close()
+
+
+async def test_a_delayed_takeover_leaves_a_newer_writers_spare_alone(disk: PosixDisk) -> None:
+    writer = await Writer(disk).open(2)
+    await turn_until(lambda: writer.wal._pool._spares)
+    with suppress(FencedError):
+        find_leftovers(disk, LeaderId(1), LogEpoch(1))  # epoch 1 was paused after its check of the fence
+    writer.wal.append(entry(1))
+    await writer.until_durable(1)
+    await writer.wal.close()
+    successor = await Writer(disk).open(3)
+    await successor.wal.close()
+    assert successor.recovered == [(1, b"batch 1")]
+
+
+@pytest.mark.parametrize("is_deleted", [True, False])
+async def test_a_stale_nfs_handle_skips_only_a_deleted_segment(
+    disk: PosixDisk, first_lsns: dict[str, int], monkeypatch: pytest.MonkeyPatch, is_deleted: bool
+) -> None:
+    first, second, *_ = first_lsns
+    wal, sync = Writer(disk).wal, PosixSegment.sync
+    await wal.open(LogEpoch(2))
+
+    def stale(segment: PosixSegment) -> None:
+        if segment.name == first:
+            disk.remove([first] if is_deleted else [])
+            raise OSError(errno.ESTALE, "Stale file handle")
+        sync(segment)
+
+    monkeypatch.setattr(PosixSegment, "sync", stale)
+    with nullcontext() if is_deleted else pytest.raises(OSError, match="Stale"):
+        assert [found.lsn async for found in wal.recover()] == list(range(first_lsns[second], LAST_LSN + 1))
+    await wal.close()
