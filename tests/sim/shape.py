@@ -466,6 +466,7 @@ def _with_relay(shape: Shape, rng: Random) -> Shape:
         read_ahead_bytes_max=rng.choice((100, 1_000, 1 << 20)),
     )
     unmounted_node = rng.choice(shape.nodes) if rng.random() < 0.15 else None
+    shape = replace(shape, is_wal_remote=shape.is_wal_shared and rng.random() < 0.7)
     return replace(shape, has_relay=True, unmounted_node=unmounted_node, limits=replace(shape.limits, relay=relay))
 
 
