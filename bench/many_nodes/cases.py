@@ -9,7 +9,15 @@ from typing import Any, Final, NamedTuple
 
 from bench import frame, report
 from bench.many_nodes.cluster import Cluster, simulate
-from bench.many_nodes.scenarios import Figures, collection_during_moves, compaction_backlog, steady_load, wal_load
+from bench.many_nodes.scenarios import (
+    Figures,
+    collection_during_moves,
+    compaction_backlog,
+    relayed_load,
+    server_pause,
+    steady_load,
+    wal_load,
+)
 from bench.many_nodes.setup import PRICED, ZONES, Setup
 from bench.traffic import cases as traffic
 from raylog.model.errors import InvalidError
@@ -26,6 +34,9 @@ _BACKLOG: Final = replace(
 )
 """Only one of the leaders runs. Its batches always go through the bucket, as they would with the others' load."""
 _PRICED_FILE: Final = replace(PRICED, wal="file", nodes=9, leaders=8, leaders_per_node=1, gateways_per_node=2)
+_RELAY: Final = replace(_PRICED_FILE, file_system="fsx", nodes=21, leaders=20, scale=8, warm_up_s=7, seconds=3)
+_SMALL_RELAY: Final = replace(_RELAY, nodes=3, leaders=2, mib_s=30, partitions=100)
+"""Each leader has the same load as in the large cluster."""
 
 CASES: Final = {
     **{f"{nodes}-nodes": Case(Setup.of_size(nodes)) for nodes in (6, 12, 24, 48)},
@@ -33,6 +44,11 @@ CASES: Final = {
     **{f"priced-{ms}ms": Case(replace(PRICED, interval_ms=ms, warm_up_s=6, seconds=20)) for ms in (100, 50)},
     "priced-file": Case(replace(_PRICED_FILE, warm_up_s=10, seconds=4), wal_load),
     "priced-zones": Case(replace(PRICED, wal="zones", warm_up_s=3, seconds=4), wal_load),
+    "priced-relay": Case(_RELAY, relayed_load),
+    **{f"priced-relay-seed-{seed}": Case(replace(_RELAY, seed=seed), relayed_load) for seed in (2, 3)},
+    "priced-relay-efs": Case(replace(_RELAY, file_system="efs"), relayed_load),
+    "small-relay": Case(replace(_SMALL_RELAY, seconds=10), relayed_load),
+    "small-relay-paused": Case(replace(_SMALL_RELAY, seconds=60), server_pause),
     "backlog": Case(_BACKLOG, compaction_backlog),
     "backlog-balanced": Case(replace(_BACKLOG, is_load_balanced=True), compaction_backlog),
     "garbage": Case(replace(Setup.of_size(18), partitions=90), collection_during_moves),

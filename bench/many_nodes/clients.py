@@ -52,6 +52,10 @@ class Load:
         """The offset after each partition's last acknowledged batch."""
         self.acknowledgements: list[tuple[float, float]] = []
         """When each acknowledged batch was first sent, and its latency."""
+        self.sent_s: dict[tuple[int, int], float] = {}
+        """When the batch with each partition and offset was first sent."""
+        self.deliveries: list[tuple[int, int, float]] = []
+        """The partition, offset and time of each batch that a consumer has received."""
         self._cumulative_shares = list(accumulate(zipf(cluster.setup.partitions, cluster.setup.skew)))
         self._producers: list[_Producer] = []
         self._consumers: list[_Consumer] = []
@@ -80,6 +84,12 @@ class Load:
         await until(lambda: all(each.has_caught_up() for each in self._consumers), "The consumers did not catch up")
         for consumer in self._consumers:
             consumer.is_stopped = True
+
+    def end_to_end(self) -> list[tuple[float, float]]:
+        """Return when each consumed batch was first sent, and its latency. Call ``finish`` first."""
+        return [
+            (sent_s := self.sent_s[partition, offset], at_s - sent_s) for partition, offset, at_s in self.deliveries
+        ]
 
     def trickle(self) -> None:
         """Send just enough tiny batches for the leaders to continue writing slots."""
@@ -205,6 +215,7 @@ class _Producer(_Client):
             return
         load = self._load
         load.end_offsets[partition] = max(load.end_offsets[partition], offset + 1)
+        load.sent_s[partition, offset] = sent_s
         load.acknowledgements.append((sent_s, self._loop.time() - sent_s))
 
 
@@ -254,6 +265,7 @@ class _Consumer(_Client):
                 if offset == self._offsets[partition]:
                     self._offsets[partition] += 1
                     self._load.counts["batches consumed"] += 1
+                    self._load.deliveries.append((partition, offset, self._loop.time()))
                 at += 12 + length
             if error:
                 failed.add(partition)

@@ -1,4 +1,4 @@
-"""Runs the production roles on the simulation's event loop, without faults and with unlimited CPU."""
+"""Runs the production roles on the simulation's event loop, without faults."""
 
 import asyncio
 from collections import Counter
@@ -9,6 +9,8 @@ from random import Random
 from typing import Any, Final, TypeVar
 
 from bench.many_nodes import wals
+from bench.many_nodes.cores import Core
+from bench.many_nodes.file_server import FileServer, ServerFiles
 from bench.many_nodes.meter import CountingNetwork, CountingStore, Meter, zone_of
 from bench.many_nodes.setup import TOPIC, ZONES, Setup
 from raylog.controller.placement.node import Node
@@ -75,6 +77,7 @@ class Cluster(SimCluster):
         self.meter = Meter(setup, LoopClock(loop).wall_ms())
         self._bucket_clock = _BucketClock(loop)
         self.objects = MemoryStore(self._bucket_clock)
+        self.file_server = FileServer(setup.file_system, Random(f"{seed}/files")) if setup.file_system else None
         self.jobs = Jobs()
         self.roles_class = partial(_Roles, self)
         shape = _ZonedShape(
@@ -169,10 +172,20 @@ class _Roles(Roles):
     def wal(self, process: Process, leader_id: LeaderId, wal_class: str, disk: SimDisk) -> Wal:
         setup, meter, clock, rng = self._cluster.setup, self._cluster.meter, self.clock(process), self.rng(process)
         if wal_class == "file":
-            return wals.on_volume(setup, leader_id, loop=self._cluster.loop, meter=meter, clock=clock, rng=rng)
+            server = self._cluster.file_server
+            volume = (
+                wals.SharedVolume(meter, clock, rng, server, process.node) if server else wals.Volume(meter, clock, rng)
+            )
+            return wals.on_volume(setup, leader_id, volume, loop=self._cluster.loop, clock=clock, rng=rng)
         if wal_class == "zones":
             return wals.in_zones(setup, leader_id, node=process.node, meter=meter, clock=clock, rng=rng)
         return super().wal(process, leader_id, wal_class, disk)
+
+    def relay_files(self, process: Process) -> ServerFiles | None:
+        cluster, loop, meter = self._cluster, self._cluster.loop, self._cluster.meter
+        if cluster.file_server is None:
+            return None
+        return ServerFiles(cluster.setup, cluster.file_server, loop, meter, Core(loop, meter, process))
 
     def compactor(self, process: Process) -> Compactor:
         return _TaskCompactor(self._cluster, self, process.node)
@@ -215,7 +228,7 @@ async def until(holds: Callable[[], bool], failure: str) -> None:
 
 def simulate(setup: Setup, scenario: Callable[[Cluster], Coroutine[Any, Any, T]]) -> T:
     """Start a cluster, and return the scenario's result. Raises AssertionError if a role or a client has failed."""
-    with forgotten(), wals.scaled_pipelining(setup.scale):
+    with forgotten(), wals.scaled_constants(setup.scale):
         return _run(Cluster(setup), scenario)
 
 

@@ -44,6 +44,14 @@ class Meter:
         """Return the size that an object or message would have with whole batches. Its other parts are not scaled."""
         return len(content) + (self._omitted_bytes and self._omitted_bytes * content.count(_MARKER))
 
+    def real_chunk_bytes(self, size_bytes: int) -> int:
+        """Like ``real_bytes``, for content that may be encrypted, and that has little besides batches."""
+        return size_bytes + self._omitted_bytes * round(size_bytes / len(self.batch))
+
+    def count(self, name: str, real_bytes: int) -> None:
+        self.counts[name] += 1
+        self.counts[f"bytes of {name}"] += real_bytes
+
 
 class CountingStore(WithoutFiles):
     """One process's client for the bucket. A request counts when it is sent, even if it is cancelled later."""
@@ -57,7 +65,6 @@ class CountingStore(WithoutFiles):
         self._latency = latency
         self._objects = objects
         self._meter = meter
-        self._counts = meter.counts
         self._role = role
         self._rng = rng
         self._written: set[str] = set()
@@ -116,8 +123,7 @@ class CountingStore(WithoutFiles):
     def _count(self, name: str, content: bytes = b"") -> int:
         """Count a request, and return its real size."""
         size_bytes = self._meter.real_bytes(content)
-        self._counts[name] += 1
-        self._counts[f"bytes of {name}"] += size_bytes
+        self._meter.count(name, size_bytes)
         return size_bytes
 
 
@@ -143,16 +149,17 @@ class CountingNetwork(SimNetwork):
     def note_write(self, sender: Process, receiver: Process, content: bytes) -> None:
         if (names := self._names.get((sender, receiver))) is None:
             names = self._names[sender, receiver] = _counter_names(sender, receiver)
-        writes, size = names
+        writes, place = names
         self._meter.counts[writes] += 1
-        if size:
-            self._meter.counts[size] += self._meter.real_bytes(content)
+        if place:
+            self._meter.counts[f"writes {place}"] += 1
+            self._meter.counts[f"bytes {place}"] += self._meter.real_bytes(content)
 
 
 def _counter_names(one: Process, other: Process) -> tuple[str, str]:
-    """Return the names of a connection's counters of writes and of bytes. The second is empty if bytes do not count."""
+    """Return the name of a connection's counter of writes, and where its bytes travel if they count."""
     kinds = sorted((one.kind, other.kind))
     writes = f"writes: {'-'.join(kinds)}"
     if zone_of(one.node) != zone_of(other.node):
-        return writes, "bytes between zones"
-    return writes, "" if one.node == other.node or "client" in kinds else "bytes within zones"
+        return writes, "between zones"
+    return writes, "" if one.node == other.node or "client" in kinds else "within zones"

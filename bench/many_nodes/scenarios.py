@@ -1,9 +1,10 @@
-"""The measurements: a steady load, a backlog of object compaction, and garbage collection during moves."""
+"""The measurements: a steady load, a paused file server, a compaction backlog, and garbage collection during moves."""
 
 import asyncio
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from math import inf
 from typing import Final
 
 from bench.many_nodes.clients import Load
@@ -23,6 +24,9 @@ _GETS: Final = ("consumers", "compaction", "other")
 _GIB: Final = 2**30
 _CONSUMER_WARM_UP_S: Final = 1.0
 _ROUNDS: Final = 10
+_PACKET_BYTES: Final = 100
+"""TCP's and IP's overhead for each write to a socket. It matters once the sockets carry only pointers."""
+_RECOVERY_S: Final = 3.0
 
 
 async def steady_load(cluster: Cluster, *, compacts: bool = True) -> Figures:
@@ -51,23 +55,79 @@ async def wal_load(cluster: Cluster) -> Figures:
     }
 
 
-async def _measure_window(cluster: Cluster, load: Load) -> tuple[Counter[str], Figures]:
-    """Run the load, and return the counts and the clients' figures for the time after the warm-up."""
-    setup = cluster.setup
+async def relayed_load(cluster: Cluster) -> Figures:
+    """Measure a constant load on a file WAL and a relay that share a file system."""
+    setup, load = cluster.setup, Load(cluster)
+    began_s = cluster.loop.time() + setup.warm_up_s
+    window, figures = await _measure_window(cluster, load)
+    figures |= _latencies("end to end", load.end_to_end(), began_s)
+    figures["between zones, per byte"] = _crossing_share(setup, window)
+    for name in ("WAL writes", "ring writes", "fence reads", "ring reads", "WAL reads"):
+        figures[f"{name}, per s"] = window[name] / setup.seconds
+        figures[f"{name}, bytes per byte"] = window[f"bytes of {name}"] / (window["batches sent"] * setup.batch_bytes)
+    for kind in ("gateway", "leader"):
+        cores = [busy_s / setup.seconds for name, busy_s in window.items() if name.startswith(f"CPU s: {kind}")]
+        figures |= {f"modelled cores: {kind}s": sum(cores), f"modelled cores: busiest {kind}": max(cores)}
+    return figures | dict(_work(setup, window))
+
+
+async def server_pause(cluster: Cluster) -> Figures:
+    """Pause the file server for the setup's ``seconds``. Measure that time, the recovery, and the time after it."""
+    assert cluster.file_server is not None
+    setup, load, loop = cluster.setup, Load(cluster), cluster.loop
+    await _warm_up(setup, load)
+    cluster.file_server.pause_s = loop.time(), loop.time() + setup.seconds
+    phases = [
+        (name, loop.time(), await _count_for(cluster, seconds), loop.time())
+        for name, seconds in (("paused", setup.seconds), ("recovering", _RECOVERY_S), ("afterwards", _RECOVERY_S))
+    ]
+    await load.finish()
+    figures = {
+        "produce: slowest, ms": 1000 * max(latency_s for _, latency_s in load.acknowledgements),
+        "clients' retries": sum(window["retries"] for _, _, window, _ in phases),
+    }
+    for name, began_s, window, ended_s in phases:
+        figures |= _latencies(f"{name}: produce", load.acknowledgements, began_s, ended_s)
+        figures |= _latencies(f"{name}: end to end", load.end_to_end(), began_s, ended_s)
+        figures[f"{name}: between zones, per byte"] = _crossing_share(setup, window)
+    return figures
+
+
+def _crossing_share(setup: Setup, window: Counter[str]) -> float:
+    size_bytes = window["bytes between zones"] + _PACKET_BYTES * window["writes between zones"]
+    return size_bytes / (window["batches sent"] * setup.batch_bytes)
+
+
+def _latencies(name: str, batches: Iterable[tuple[float, float]], began_s: float, ended_s: float = inf) -> Figures:
+    """Return the percentiles of the batches that were sent in a period, if there are any."""
+    latencies_s = sorted(latency_s for sent_s, latency_s in batches if began_s <= sent_s < ended_s)
+    return {f"{name}: p{rank}, ms": 1000 * percentile(latencies_s, rank / 100) for rank in (50, 99) if latencies_s}
+
+
+async def _warm_up(setup: Setup, load: Load) -> None:
     load.start_producers()
     await asyncio.sleep(setup.warm_up_s - _CONSUMER_WARM_UP_S)
     load.start_consumers()
     await asyncio.sleep(_CONSUMER_WARM_UP_S)
-    before, began_s = cluster.counts(), cluster.loop.time()
-    await asyncio.sleep(setup.seconds)
-    window = cluster.counts() - before
+
+
+async def _count_for(cluster: Cluster, seconds: float) -> Counter[str]:
+    before = cluster.counts()
+    await asyncio.sleep(seconds)
+    return cluster.counts() - before
+
+
+async def _measure_window(cluster: Cluster, load: Load) -> tuple[Counter[str], Figures]:
+    """Run the load, and return the counts and the clients' figures for the time after the warm-up."""
+    setup = cluster.setup
+    await _warm_up(setup, load)
+    began_s = cluster.loop.time()
+    window = await _count_for(cluster, setup.seconds)
     await load.finish()
-    latencies_s = sorted(latency_s for sent_s, latency_s in load.acknowledgements if sent_s >= began_s)
     return window, {
         "produced, MiB/s": window["batches sent"] * setup.batch_bytes / MIB / setup.seconds,
         "consumed, MiB/s": window["batches consumed"] * setup.batch_bytes / MIB / setup.seconds,
-        "produce: p50, ms": 1000 * percentile(latencies_s, 0.5),
-        "produce: p99, ms": 1000 * percentile(latencies_s, 0.99),
+        **_latencies("produce", load.acknowledgements, began_s),
         "clients' retries": window["retries"],
     }
 

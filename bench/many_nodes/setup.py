@@ -3,7 +3,8 @@
 To save memory, each simulated batch is ``scale`` times smaller than the batch that it stands for. All settings have
 their defaults, except that these thresholds shrink with the batches:
 
-- every size in the WAL's flush policy and limits, and in ``limits.compaction``,
+- every size in the WAL's flush policy and limits, in ``limits.compaction`` and in ``limits.relay``,
+- the constants in ``wals.scaled_constants``,
 - the limits in ``SCALED_LIMITS``,
 - the break-even size of an upload, through the price of a byte between zones.
 
@@ -14,7 +15,9 @@ from dataclasses import dataclass, fields, replace
 from typing import Final, TypeVar
 
 from raylog.costs import prices
-from raylog.model.limits import KIB, CompactionLimits, Limits, StoreLimits
+from raylog.model.errors import InvalidError
+from raylog.model.limits import KIB, CompactionLimits, Limits, RelayLimits, StoreLimits
+from raylog.protocol.gather import BY_REFERENCE_BYTES
 from raylog.storage.wals.file_wal import FileWalLimits
 from raylog.storage.wals.wal import FlushPolicy
 from raylog.storage.wals.wal_class import DEFAULT_OBJECT_POLICY, WalClass, parse_wal_class
@@ -33,7 +36,7 @@ SCALED_LIMITS: Final = (
     "store.leadership_bytes_max",
 )
 
-_Sizes = TypeVar("_Sizes", FlushPolicy, CompactionLimits, FileWalLimits, ZoneWalLimits, StoreLimits)
+_Sizes = TypeVar("_Sizes", FlushPolicy, CompactionLimits, FileWalLimits, ZoneWalLimits, RelayLimits, StoreLimits)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -55,6 +58,8 @@ class Setup:
     members: int
     """The number of consumers in each group."""
     wal: str = "object"
+    file_system: str | None = None
+    """``fsx`` or ``efs``, for the relay and a file WAL. Each gateway and leader process then has only one core."""
     interval_ms: int = DEFAULT_OBJECT_POLICY.interval_ms
     """The flush interval of an object WAL."""
     produce_path: str = "auto"
@@ -69,6 +74,10 @@ class Setup:
     """The share of the bytes whose compaction is billed. A short run on real hosts ends before it reaches 1."""
     scale: int = 32
     seed: int = 1
+
+    def __post_init__(self) -> None:
+        if self.file_system and self.batch_bytes // self.scale <= BY_REFERENCE_BYTES:
+            raise InvalidError("Responses would copy such small batches, and not point into the WAL: lower --scale.")
 
     @classmethod
     def of_size(cls, nodes: int) -> "Setup":
@@ -96,7 +105,7 @@ class Setup:
     def limits(self) -> Limits:
         defaults = Limits().by_name()
         limits = Limits.from_mapping({name: defaults[name] // self.scale for name in SCALED_LIMITS})
-        return replace(limits, compaction=self.scaled(limits.compaction))
+        return replace(limits, compaction=self.scaled(limits.compaction), relay=self.scaled(limits.relay))
 
     @property
     def broker_configs(self) -> dict[str, str]:

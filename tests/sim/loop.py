@@ -70,6 +70,7 @@ class Process:
         """The size of all Produce requests that were sent to it."""
         self.callbacks = 0
         """The number of callbacks that it has run."""
+        self.after_callback: Callable[[], None] | None = None
         self.is_dead = False
         self.is_paused = False
         self.resumptions = 0
@@ -170,6 +171,9 @@ class SimLoop(VirtualLoop):
     def make_ready(self, handles: list[Handle]) -> None:
         self._ready.extend(handles)
 
+    def run_next(self, handles: list[Handle]) -> None:
+        self._ready.extendleft(reversed(handles))
+
     def world(self) -> contextvars.Context:
         """Return a context that no process owns."""
         context = contextvars.copy_context()
@@ -265,6 +269,8 @@ class SimLoop(VirtualLoop):
                     context.run(
                         self._unhandled, self, {"message": f"Exception in {handle.callback}", "exception": error}
                     )
+                if owner is not None and owner.after_callback is not None:
+                    owner.after_callback()
 
     def _make_task(self, loop: Any, coro: Any, context: Any = None, **options: Any) -> SimTask:
         task = SimTask(coro, loop=self, context=context, **options)
