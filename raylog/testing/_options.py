@@ -33,6 +33,8 @@ class ClusterOptions:
     zones: Sequence[str] = ()
     """If set, overrides ``gateways``: each entry is the zone of one node with one gateway. Leaders are spread over
     these nodes by id."""
+    relay: Sequence[Path | None] = ()
+    """If set, the relay's folder on each node, or None for a node without that setting."""
     broker_configs: Mapping[str, str] = field(default_factory=dict)
     limits: Limits = field(default_factory=Limits)
     clock: Clock = field(default_factory=SystemClock)

@@ -36,6 +36,7 @@ from raylog.model.runtime.tasks import wait_and_discard
 from raylog.model.settings.listener_settings import named_listeners
 from raylog.protocol.handshake import ClusterSecret
 from raylog.protocol.node_listener import OtherNodes
+from raylog.protocol.relay.folder_files import FolderFiles
 from raylog.storage.stores.object_store import ObjectStore
 from raylog.storage.stores.store_url import open_store
 from raylog.storage.wals.wal_class import object_wals, open_wal, parse_wal_class
@@ -208,13 +209,14 @@ class Supervisor:
     def _make_leader(self, leader_id: LeaderId, wal_class: str) -> Leader:
         options = self._options
         assert self._store is not None
-        node_id = f"node-{leader_id % len(options.zones) if options.zones else 0}"
+        node = self.node_of(leader_id)
+        node_id = f"node-{node}"
         return Leader(
             leader_id=leader_id,
             node_id=node_id,
             store=self._store,
             wal=open_wal(
-                parse_wal_class(wal_class, options.wal[wal_class]),
+                parse_wal_class(wal_class, self._wal_url(wal_class, node)),
                 leader_id,
                 clock=options.clock,
                 rng=options.rng,
@@ -237,7 +239,18 @@ class Supervisor:
             other_nodes=OtherNodes(host="127.0.0.1", secret=self._secret, tls=self._tls),
             usage=lambda: ProcessUsage(0.0, 0),  # all roles share this process
             open_primary=self._open_primary,
+            relay_files=self._relay_files(node),
         )
+
+    def node_of(self, leader_id: LeaderId) -> int:
+        return leader_id % len(self._options.zones) if self._options.zones else 0
+
+    def _wal_url(self, wal_class: str, node: int) -> str:
+        return self._options.wal[wal_class]
+
+    def _relay_files(self, node: int) -> FolderFiles | None:
+        folder = self._options.relay[node] if self._options.relay else None
+        return None if folder is None else FolderFiles(folder)
 
     def _open_primary(self, url: str, cluster_id: str) -> PrimaryBucket:
         options = self._options
@@ -269,6 +282,7 @@ class Supervisor:
             security=options.security,
             connect=self._sockets(f"node-{index}"),
             other_nodes=OtherNodes(host="127.0.0.1", secret=self._secret, tls=self._tls),
+            relay_files=self._relay_files(index),
         )
 
     def _client_address(self, index: int, port: int) -> ClientAddress:

@@ -2,7 +2,7 @@
 
 import asyncio
 import contextlib
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -25,6 +25,20 @@ from tests.harness.unexpected import Killed, raise_unexpected
 class _FaultSupervisor(Supervisor):
     writes_tables = True
     restarts_after = (Killed,)
+    _options: "InProcessCluster"
+
+    def __init__(self, options: "InProcessCluster") -> None:
+        super().__init__(options)
+        self.leader_nodes: dict[int, int] = {}
+        """The nodes of the leaders that have failed over."""
+        self.restarted_registries: dict[int, CollectorRegistry] = {}
+
+    def node_of(self, leader_id: LeaderId) -> int:
+        return self.leader_nodes.get(leader_id, super().node_of(leader_id))
+
+    def _wal_url(self, wal_class: str, node: int) -> str:
+        url, mounts = super()._wal_url(wal_class, node), self._options.mounts
+        return url.replace(str(mounts[0]), str(mounts[node])) if mounts else url
 
     async def order_move(self, destinations: Mapping[tuple[str, int], int]) -> None:
         moves = [
@@ -62,6 +76,7 @@ class _FaultSupervisor(Supervisor):
     async def kill_gateway(self, index: int) -> None:
         await self.gateways[index].abort()
         self.gateways[index] = self._make_gateway(index, self.ports[index])
+        self.restarted_registries[index] = self.gateway_registries[-1]
         await self.gateways[index].start()
 
     async def _started_leader(self, leader_id: LeaderId, other_than: Leader | None = None) -> Leader:
@@ -78,8 +93,12 @@ class InProcessCluster(EmbeddedCluster):
     _supervisor_class = _FaultSupervisor
     _running: _FaultSupervisor
 
-    def __init__(self, folder: Path, *, seed: int = 1, **options: Any) -> None:
-        """Take the fields of ``ClusterOptions``. None selects a field's default."""
+    def __init__(self, folder: Path, *, seed: int = 1, mounts: Sequence[Path] = (), **options: Any) -> None:
+        """Take the fields of ``ClusterOptions``. None selects a field's default.
+
+        ``mounts`` has each node's own path to a shared file system. The URLs in ``wal`` use the first of them.
+        """
+        self.mounts = mounts
         given = {name: value for name, value in options.items() if value is not None}
         super().__init__(folder, rng=Random(seed), **given)
 
@@ -107,6 +126,10 @@ class InProcessCluster(EmbeddedCluster):
         """Return a gateway, for read-only inspection from the test's thread."""
         return self._running.gateways[index]
 
+    def gateway_registry(self, index: int) -> CollectorRegistry:
+        """Return the metrics of a node's present gateway."""
+        return self._running.restarted_registries.get(index, self.gateway_registries[index])
+
     def leader(self, leader_id: int) -> Leader:
         """Return a leader, for read-only inspection from the test's thread."""
         return self._running.leaders[LeaderId(leader_id)]
@@ -114,6 +137,15 @@ class InProcessCluster(EmbeddedCluster):
     def kill_leader(self, leader_id: int) -> None:
         """Stop the leader as if its process had been killed, and wait for it to restart."""
         self.run(self._running.kill_leader(LeaderId(leader_id)))
+
+    def node_of(self, leader_id: int) -> int:
+        """Return the index of the leader's node, which is also that of its zone and gateway."""
+        return self._running.node_of(LeaderId(leader_id))
+
+    def fail_over(self, leader_id: int) -> None:
+        """Kill the leader, and wait for it to restart on the next node."""
+        self._running.leader_nodes[leader_id] = (self.node_of(leader_id) + 1) % len(self.zones)
+        self.kill_leader(leader_id)
 
     @contextlib.contextmanager
     def without_leaders(self, leader_ids: Iterable[int]) -> Iterator[None]:
