@@ -47,6 +47,8 @@ def gate_steps(release: str = RELEASE) -> list[Step]:
         # It runs alone, because it checks how long clients wait.
         Step(name="test-hosts/one-fault", lane=Lane.ALONE, arguments=(_HOST_FAULT,)),
         Step(name="test-mirror", lane=Lane.CLUSTERS, tools=("java", "mvn", "micromamba")),
+        # Continuous integration leaves this out, because its machines may be unable to boot the guest.
+        Step(name="test-nfs/short", lane=Lane.CLUSTERS, arguments=("-m", "not variant")),
         Step(name="test-long/others", lane=Lane.ALONE, arguments=(f"--deselect={_FIXED_SEEDS}",)),
         *(replace(step, lane=Lane.BACKGROUND) for step in select(ci_steps(), ("lint", "docs"))),
         simulation("combined", "combined", 0, _COMBINED_SEEDS),

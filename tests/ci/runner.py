@@ -16,6 +16,7 @@ from tests.ci.outcomes import Outcomes
 from tests.ci.steps import Lane, Step
 from tests.ci.tree import ROOT, git
 from tests.hosts import enclosure
+from tests.nfs import guest
 
 _LOG_LINES_OF_A_PASS = 3
 
@@ -133,6 +134,8 @@ def command(step: Step, *arguments: str) -> list[str]:
 
 def _missing_tools(step: Step) -> str:
     if step.target == "test-hosts" and (reason := enclosure.missing()):
+        return reason
+    if step.target == "test-nfs" and (reason := guest.missing()):
         return reason
     if step.needs_history and git(ROOT, "rev-parse", "--is-shallow-repository") == "true":
         return "run 'git fetch --unshallow' first"

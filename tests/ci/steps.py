@@ -74,6 +74,7 @@ _SECONDS = {
     "test-hosts/one-fault": 160,
     "test-emulators": 60,
     "test-mirror": 240,
+    "test-nfs": 180,
     "test-released": 120,
     "test-package": 40,
     "test-package/wheel": 260,

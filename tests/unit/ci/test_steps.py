@@ -22,6 +22,7 @@ BY_HAND = {
     "test-examples": "tests/examples",
     "test-company": "tests/company",
     "test-mirror": "tests/mirror",
+    "test-nfs": "tests/nfs",
 }
 
 
