@@ -15,6 +15,7 @@ _SAMPLES: Final = 512
 _UPDATE_SAMPLES: Final = 32
 _DOUBLING_BYTES: Final = 1 << 20
 """An operation of this size may take twice as long as a small one."""
+_REPORTED_OVERDUE: Final = 4
 
 _T = TypeVar("_T")
 
@@ -46,6 +47,8 @@ class TimedCalls:
             if not call.done():
                 is_overdue = True
                 self.overdue += 1
+                if self.overdue == _REPORTED_OVERDUE:
+                    self._on_error(TimeoutError("the file server is slow, or does not respond"))
                 on_failure()
 
         def end(_: object) -> None:
