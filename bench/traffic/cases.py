@@ -22,8 +22,12 @@ class Case:
     producer_settings: Mapping[str, str] = field(default_factory=lambda: {"linger.ms": "100"})
     """In a value, ``{zone}`` stands for the producer's zone."""
     groups: int = 2
+    rotates_groups: bool = False
+    """Whether librdkafka's groups each read a partition from a different zone. Otherwise they share one."""
     partitions: int = 48
     wal: Literal["object", "file"] = "object"
+    has_relay: bool = False
+    """The relay uses the file WAL's file system."""
     topic_settings: Mapping[str, str] = field(default_factory=dict)
     crossing_max: float | None = None
     """The benchmark fails if this many bytes or more cross zones for each byte produced."""
@@ -65,6 +69,9 @@ CASES: Final = {
             outside_formula="with two partitions per leader, the groups' assignments decide which zones read an object",
         ),
         Case(name="file-wal", wal="file", mib_per_s=6, groups=3),
+        Case(
+            name="relay", wal="file", has_relay=True, mib_per_s=10, partitions=6, rotates_groups=True, crossing_max=0.03
+        ),
     )
 }
-"""Consecutive cases with the same nodes and WAL share a cluster."""
+"""Consecutive cases with the same nodes, WAL and relay share a cluster."""

@@ -1,7 +1,8 @@
 """The command behind ``make bench NAME=cpu``: a cluster's CPU time per process, per batch and per GB.
 
 The steady loads differ in their rate and in their number of batches, so a least-squares fit separates the three parts.
-The light load is reported apart, because its records do not go through the bucket.
+The light load is reported apart, because its records do not go through the bucket. A file WAL has its own loads
+and results, with and without the relay.
 """
 
 import statistics
@@ -9,6 +10,7 @@ import sys
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from enum import StrEnum
 from pathlib import Path
 from typing import Annotated, Final
 
@@ -20,7 +22,15 @@ from bench.traffic.cases import Case
 from bench.traffic.clusters import enter_hosts, fail, measure_all
 from bench.traffic.measurement import Measurement, Window
 from bench.traffic.processes import Role
+from bench.traffic.wire import crossing_bytes
 from tests.hosts.host import PROJECT
+
+
+class Wal(StrEnum):
+    OBJECT = "object"
+    FILE = "file"
+    RELAY = "relay"
+
 
 STEADY: Final = (
     Case(name="heavy", mib_per_s=20, partitions=6),
@@ -28,6 +38,17 @@ STEADY: Final = (
     Case(name="many-batches", mib_per_s=10),
 )
 LIGHT: Final = Case(name="light", mib_per_s=0.9)
+_FILE_LOADS: Final = (
+    Case(name="heavy", wal="file", rotates_groups=True, mib_per_s=18, partitions=4),
+    Case(name="few-batches", wal="file", rotates_groups=True, mib_per_s=6, partitions=4),
+    Case(name="many-batches", wal="file", rotates_groups=True, mib_per_s=6, partitions=12),
+)
+"""Fewer batches than in ``STEADY``, which would saturate two cores."""
+_LOADS: Final = {
+    Wal.OBJECT: (*STEADY, LIGHT),
+    Wal.FILE: _FILE_LOADS,
+    Wal.RELAY: tuple(replace(load, has_relay=True) for load in _FILE_LOADS),
+}
 _ROUNDS: Final = 3
 _WINDOW: Final = Window(warm_up_s=5, seconds=12, awaits_compaction=False)
 _DATA_PATH: Final = (Role.GATEWAY, Role.LEADER)
@@ -35,13 +56,14 @@ _BACKGROUND: Final = (Role.CONTROLLER, Role.OTHER)
 
 
 def cpu(
+    wal: Annotated[Wal, typer.Option(help="The topic's WAL; 'relay' is a file WAL with the relay.")] = Wal.OBJECT,
     rounds: Annotated[int, typer.Option(min=1, help="How often to run each load.")] = _ROUNDS,
     sources: Annotated[
         Path, typer.Option(exists=True, file_okay=False, help="The checkout that the nodes run, after 'make compile'.")
     ] = PROJECT,
 ) -> None:
     """Measure the CPU time of three nodes in three zones at several loads, and separate its parts."""
-    loads = (*STEADY, LIGHT)
+    loads = _LOADS[wal]
     cases = [replace(load, name=f"{load.name}-{number}") for number in range(rounds) for load in loads]
     enter_hosts("bench.traffic.cpu", cases)
     seen = list(measure_all(cases, _WINDOW, sources.resolve()))
@@ -54,7 +76,8 @@ def cpu(
     table = [["figure", "median", "lowest", "highest"]]
     table += [[name, *(f"{pick(own):.3g}" for pick in (statistics.median, min, max))] for name, own in values.items()]
     is_kept = rounds == _ROUNDS and sources.resolve() == PROJECT
-    report.finish("cpu", table, " ".join(("python -m bench.traffic.cpu", *sys.argv[1:])), is_kept=is_kept)
+    section = "cpu" if wal is Wal.OBJECT else f"cpu-{wal}"
+    report.finish(section, table, " ".join(("python -m bench.traffic.cpu", *sys.argv[1:])), is_kept=is_kept)
 
 
 def fit(loads: Sequence[tuple[float, float]], cores: Sequence[float]) -> tuple[float, float, float]:
@@ -70,10 +93,15 @@ def _figures(by_load: dict[str, Measurement]) -> Iterator[tuple[str, float]]:
         yield f"{name}: MB/s", 1000 * gb_s
         yield f"{name}: batches per s", batches_hz
         yield f"{name}: bucket requests per s", seen.counted.bucket_requests.total() / seen.seconds
+        yield f"{name}: fetches per s", _requests_hz(seen, "Fetch")
+        yield f"{name}: zones that read a partition", seen.reading_zones
+        yield f"{name}: between zones, per byte", crossing_bytes(seen.link_bytes) / seen.produced_bytes
+        for role in _DATA_PATH:
+            yield f"{name}: {role}, cores", _cores(seen, role)
         yield f"{name}: gateways and leaders, cores", _cores(seen, *_DATA_PATH)
         yield f"{name}: clients, cores", seen.clients_cpu_s / seen.seconds
         yield f"{name}: machine busy, %", 100 * seen.machine_busy
-    steady = [by_load[case.name] for case in STEADY]
+    steady = [seen for name, seen in by_load.items() if name != LIGHT.name]
     for title, roles in (("gateways", [Role.GATEWAY]), ("leaders", [Role.LEADER]), ("both", _DATA_PATH)):
         fixed, per_batch, per_gb = fit([_load(seen) for seen in steady], [_cores(seen, *roles) for seen in steady])
         yield f"{title}: fixed, cores", fixed
@@ -84,8 +112,11 @@ def _figures(by_load: dict[str, Measurement]) -> Iterator[tuple[str, float]]:
 
 def _load(seen: Measurement) -> tuple[float, float]:
     """Return the batches and the GB per second. librdkafka sends one batch in each request."""
-    batches = seen.counted.total("raylog_gateway_request_seconds_count", api="Produce")
-    return batches / seen.seconds, seen.produced_bytes / 1e9 / seen.seconds
+    return _requests_hz(seen, "Produce"), seen.produced_bytes / 1e9 / seen.seconds
+
+
+def _requests_hz(seen: Measurement, api: str) -> float:
+    return seen.counted.total("raylog_gateway_request_seconds_count", api=api) / seen.seconds
 
 
 def _cores(seen: Measurement, *roles: Role) -> float:

@@ -118,6 +118,8 @@ class Load:
         arguments = [self._cluster.bootstrap, zone, self._case.name, ",".join(self._groups)]
         arguments += [str(number), str(records_per_s), str(RECORD_BYTES)]
         arguments += [f"{key}={value.format(zone=zone)}" for key, value in self._case.producer_settings.items()]
+        if self._case.rotates_groups:
+            arguments.append(f"rotate.members={len(self._site.launchers)}")
         if self._site.authority:
             arguments.append(f"ssl.ca.location={self._site.authority}")
         with self._events_file(zone).open("wb") as events, (self._site.folder / f"{zone}.log").open("wb") as log:

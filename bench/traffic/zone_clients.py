@@ -4,7 +4,8 @@
 
     BOOTSTRAP ZONE TOPIC GROUP,... PRODUCER RECORDS_PER_S RECORD_BYTES [SETTING=VALUE...]
 
-The settings are the producer's, except that ``ssl.ca.location`` makes all clients use TLS.
+The settings are the producer's, except that ``ssl.ca.location`` makes all clients use TLS. With
+``rotate.members=ZONES``, which Java's program lacks, each group assigns a partition to a different zone.
 
 The members join immediately. An empty line on standard input starts the producer, and the next one stops it. In
 between, a line with a number replaces RECORDS_PER_S. Events for ``bench.traffic.ledger`` go to standard output. The
@@ -136,8 +137,11 @@ def main(library: Callable[[Mapping[str, str], str, Report], Sender] = _Librdkaf
     if authority := own.pop("ssl.ca.location", None):
         settings |= {"security.protocol": "SSL", "ssl.ca.location": authority}
     poll_records = int(own.pop("max.poll.records", _POLL_RECORDS))
-    for group in groups.split(","):
-        threading.Thread(target=_consume, args=(settings, topic, group, poll_records)).start()
+    zones = int(own.pop("rotate.members", 0))
+    for index, group in enumerate(groups.split(",")):
+        # The assignor sorts the members by their ids, which start with the client's.
+        member = settings | {"client.id": f"client-{(int(number) + index) % zones}"} if zones else settings
+        threading.Thread(target=_consume, args=(member, topic, group, poll_records)).start()
     buffer_bytes = int(own.pop("buffer.memory", _BUFFER_BYTES))
     connect = partial(library, settings | own, topic)
     _produce(connect, int(number), float(records_per_s), int(record_bytes), buffer_bytes)

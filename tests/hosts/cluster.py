@@ -16,6 +16,7 @@ from tests.hosts.enclosure import folder
 
 HEAD, *OTHERS = network.NODES
 FILE_WAL = "file:///mnt/nfs"
+_RELAY = "/mnt/nfs/relay"
 _PROGRAMS = Path(sys.executable).parent
 _SERVICE = host.PROJECT / "deploy" / "systemd"
 _START_S_MAX = 300
@@ -76,7 +77,12 @@ def add_nodes(server: S3Server, nodes: Sequence[str]) -> None:
 
 
 def start(
-    server: S3Server, fast_wal: str | None = FILE_WAL, nodes: Sequence[str] = network.NODES, *, config: str = ""
+    server: S3Server,
+    fast_wal: str | None = FILE_WAL,
+    nodes: Sequence[str] = network.NODES,
+    *,
+    has_relay: bool = False,
+    config: str = "",
 ) -> None:
     """Start the hosts with Ray, and Raylog on them. ``fast_wal`` is the URL of the WAL class ``fast``, if there is to
     be one. ``config`` is the text of a configuration file."""
@@ -85,6 +91,9 @@ def start(
     command = f"raylog start --store '{url}' --metrics 0.0.0.0:9404 --log-level INFO"
     if fast_wal is not None:
         command += f" --wal fast='{fast_wal}'"
+    if has_relay:
+        host.run(HEAD, f"mkdir {_RELAY}")
+        command += f" --relay {_RELAY}"
     if config:
         (folder() / HEAD / "etc/raylog/raylog.toml").write_text(config, encoding="utf-8")
         command += " --config /etc/raylog/raylog.toml"
