@@ -19,6 +19,13 @@ from raylog.model.config import ClusterConfig
 _GIB: Final = 2**30
 _LEADING_SHARE_MIN: Final = 0.01
 """A node that appends less than this share of the bytes is assumed to store only group offsets."""
+_RELAY_WAYS: Final = (
+    ("sent", "ring"),
+    ("sent", "socket"),
+    ("received", "wal"),
+    ("received", "ring"),
+    ("received", "socket"),
+)
 _Figures = Iterator[tuple[str, float]]
 
 
@@ -73,6 +80,9 @@ def _bytes(seen: Measurement) -> _Figures:
             yield f"{link}, per byte", seen.link_bytes[link] / seen.produced_bytes
     yield Name.REWRITTEN, seen.whole_run_counted.total("raylog_leader_compacted_bytes_total") / produced_bytes
     yield "whole run: between zones, per byte", crossing_bytes(whole_run) / produced_bytes
+    for direction, way in _RELAY_WAYS if seen.case.has_relay else ():
+        size_bytes = seen.counted.total("raylog_gateway_relay_bytes_total", direction=direction, way=way)
+        yield f"relay: {direction} by gateways, {way}, per byte", size_bytes / seen.produced_bytes
 
 
 def _requests(seen: Measurement) -> _Figures:

@@ -46,6 +46,15 @@ def with_zones_wal(server: S3Server) -> Iterator[None]:
         stop()
 
 
+@contextmanager
+def with_relay(server: S3Server) -> Iterator[None]:
+    """A cluster of its own, whose relay shares a file system with the fast WAL."""
+    stop()
+    start(server, has_relay=True)
+    yield
+    stop()
+
+
 class _LightMinio(MinioServer):
     """Computes no MD5 for ETags, which Raylog does not compare. The nodes need the CPU time."""
 
