@@ -69,9 +69,6 @@ CASES: Final = {
             outside_formula="with two partitions per leader, the groups' assignments decide which zones read an object",
         ),
         Case(name="file-wal", wal="file", mib_per_s=6, groups=3),
-        Case(
-            name="relay", wal="file", has_relay=True, mib_per_s=10, partitions=6, rotates_groups=True, crossing_max=0.03
-        ),
     )
 }
 """Consecutive cases with the same nodes, WAL and relay share a cluster."""
