@@ -82,6 +82,18 @@ def estimate(
             "'object:?interval_ms=1000'.",
         ),
     ] = "object",
+    file_system: Annotated[
+        str | None,
+        typer.Option(
+            metavar="NAME",
+            help="The regional file system that holds a file WAL and the relay: openzfs (FSx for OpenZFS Multi-AZ), "
+            "efs (EFS with provisioned throughput), efs-elastic, or another from the price file.",
+            show_default="none",
+        ),
+    ] = None,
+    relay: Annotated[
+        bool, typer.Option("--relay", help="Assume that records cross zones through that file system.")
+    ] = False,
     partitions: Annotated[
         int, typer.Option(min=1, max=10**7, metavar="N", help="The number of partitions that receive writes.")
     ] = 1000,
@@ -152,7 +164,7 @@ def estimate(
     json: Json = False,
 ) -> None:
     """Estimate a workload's monthly cost on Raylog, AutoMQ, WarpStream and Apache Kafka."""
-    from raylog.costs.needs import Setup, compare, dollars_range
+    from raylog.costs.needs import Setup, cheapest, compare, dollars_range
     from raylog.costs.peers import published
     from raylog.costs.sizing import Processes
 
@@ -185,11 +197,13 @@ def estimate(
         keep_deleted_s=0.0 if keep_deleted in (None, "0") else seconds_of(keep_deleted, "--keep-deleted"),
         processes=Processes(gateways=gateways, leaders=leaders),
         cold=_cold_rule(cold_after, cold_reads, asked),
+        file_system=file_system,
+        relay=relay,
     )
     bills = compare(asked, place, price_file.warpstream, _wal(wal), setup)
     totals, spread = published(asked, place), dollars_range(asked, place, _wal(wal), setup)
     if json:
-        given = {name: value for name, value in asdict(setup).items() if value is not None}
+        given = {name: value for name, value in asdict(setup).items() if value is not None and value is not False}
         return print_json(
             _as_json(asked, price_file, place, bills, totals)
             | {"setup": given, "raylog_dollars_month_range": spread and [round(each, 2) for each in spread]}
@@ -199,6 +213,14 @@ def estimate(
         _print_reasons(bills)
     own = bills[0].need
     note(f"Raylog: {own.nodes} x {own.machine.name} with {own.settings}.")
+    if own.file_system is not None:
+        note(f"File system: {own.file_system}.")
+        for warning in own.warnings:
+            note(warning)
+        for other in place.file_systems:
+            if other.key != file_system:
+                total = cheapest(asked, place, _wal(wal), replace(setup, file_system=other.key)).dollars
+                note(f"On {other.name} (--file-system {other.key}), Raylog's total is ${_dollars(total)}.")
     if spread is not None:
         low, high = map(_dollars, spread)
         note(f"The spread of the benchmarks' results puts Raylog's total between ${low} and ${high}.")
@@ -281,7 +303,7 @@ def _as_json(
                 "machine": bill.need.machine.name,
                 "settings": bill.need.settings,
                 "causes": _causes(bill.lines, digits=2),
-                "assumptions": list(bill.need.assumptions),
+                "assumptions": [*bill.need.assumptions, *bill.need.warnings],
             }
             for bill in bills
         ],
@@ -387,7 +409,7 @@ def show(
     _print(found)
     note(
         f"Extrapolated to a month from a {found.seconds:.0f} s sample, at the list prices of {place.name}, "
-        f"{place.as_of}. Volumes are not counted."
+        f"{place.as_of}. Volumes are not counted, nor are file systems."
     )
     if len(urls) < brokers:
         note(

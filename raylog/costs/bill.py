@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 from typing import Final
 
+from raylog.costs.file_systems import FileUse, Provisioned
 from raylog.costs.prices import ColdClass, Machine, Region
 
 MONTH_H: Final = 730
@@ -70,6 +71,9 @@ class Need:
     """Data stored in the bucket's standard storage class."""
     cold: ColdNeed | None = None
     """None if the estimate has no lifecycle rule, so that the bill has no items for the cold storage class."""
+    files: FileUse | None = None
+    """None if the estimate has no regional file system, so that the bill has no item for it."""
+    file_system: Provisioned | None = None
     writes_hz: float = 0.0
     """Bucket requests per second that are billed as PUT."""
     wal_writes_hz: float = 0.0
@@ -85,6 +89,8 @@ class Need:
     settings: str = ""
     """The command-line options that configure each node."""
     assumptions: tuple[str, ...] = ()
+    warnings: tuple[str, ...] = ()
+    """Further assumptions, which are shown without being asked for."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -132,6 +138,7 @@ def bill(need: Need, region: Region) -> Bill:
     lines = (
         Line(cause="nodes", dollars=need.nodes * need.machine.hour * MONTH_H, basis=nodes),
         _by_gib("volumes", need.volume_gib, region.volume_gib_month),
+        *(() if need.files is None else (_file_system_line(need.file_system, need.files),)),
         _by_gib("storage", need.stored_gib, region.storage_gib_month),
         *(_cold_lines(need.cold, region.cold) if need.cold and region.cold else ()),
         Line(cause="requests", dollars=for_requests + need.wal_gib * region.express_upload_gib, basis=requests),
@@ -139,6 +146,24 @@ def bill(need: Need, region: Region) -> Bill:
         Line(cause="fee", dollars=need.fee, basis=fee),
     )
     return Bill(need=need, lines=lines)
+
+
+def _file_system_line(size: Provisioned | None, use: FileUse) -> Line:
+    if size is None:
+        return Line(cause="file system", dollars=0.0, basis="none")
+    prices, month_gib = size.prices, MONTH_S / 2**30
+    units = (
+        (prices.mb_s_month, "per MB/s"),
+        (prices.storage_gib_month, "per GiB"),
+        (prices.iops_month, f"per IOPS above {prices.iops_per_gib:g} per GiB"),
+        (prices.written_gib, f"for each of {use.written_bytes_s * month_gib:,.0f} GiB written"),
+        (prices.read_gib, f"for each of {use.read_bytes_s * month_gib:,.0f} GiB read"),
+    )
+    return Line(
+        cause="file system",
+        dollars=size.dollars + size.metered_dollars_s(use) * MONTH_S,
+        basis=f"{size}; " + ", ".join(f"${price:g} {unit}" for price, unit in units if price),
+    )
 
 
 def _cold_lines(need: ColdNeed, prices: ColdClass) -> tuple[Line, ...]:

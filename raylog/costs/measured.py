@@ -1,15 +1,18 @@
 """The coefficients of the cost estimate, as the benchmarks have measured them. Tests compare them with bench/results.
 
-Those of gateways, leaders and nodes are from cpu.csv, and range from its lowest to its highest round. The others are
-from compaction-cpu.csv and traffic.csv, and range over the middle half of their cases.
+Those of gateways, leaders and nodes are from cpu.csv, and range from its lowest to its highest round. A file WAL's are
+from cpu-relay.csv, and range over its loads. The others are from compaction-cpu.csv and traffic.csv, and range over the
+middle half of their cases.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 CPU: Final = "hyperthreads of a 2 GHz Intel Xeon"
 FANOUT: Final = 2
 """The number of consumer groups in the benchmarks."""
+TAIL_READS: Final = 2
+"""How often the leaders of a file WAL sent each byte to consumers in the benchmarks."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,9 +29,36 @@ class CpuCost:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class RoleCosts:
+    """The CPU time of the data path with one kind of WAL."""
+
+    gateway: CpuCost
+    leader: CpuCost
+    serves_tail: bool = False
+    """Whether consumers read from the leaders, and not from the bucket."""
+
+    def leader_cores(self, bytes_s: float, batch_bytes: float, tail_reads: float) -> float:
+        """Return the leaders' variable CPU time, assuming that receiving a byte costs as much as sending it once."""
+        factor = (1 + tail_reads) / (1 + TAIL_READS) if self.serves_tail else 1.0
+        return factor * self.leader.variable_cores(bytes_s, batch_bytes)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BatchTimes:
+    """A file WAL's CPU time per batch, with the fetches that it causes. These values are fitted with the object WAL's
+    times per process and per GB, so they hold all of the difference."""
+
+    gateway_ms: float
+    leader_ms: float
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Coefficients:
     gateway: CpuCost
     leader: CpuCost
+    """Like ``gateway``, with an object WAL."""
+    file: BatchTimes
+    """Measured with the relay, and assumed to be the same without it."""
     node_cores: float
     """Ray and the controller, per node."""
     compaction_gb_s: float
@@ -38,10 +68,21 @@ class Coefficients:
     gets_per_read: float
     """GETs each time that a zone's consumers or a compaction job need an object."""
 
+    def roles(self, wal_kind: str) -> RoleCosts:
+        """A zones WAL has not been measured. It counts as a file WAL, because its records take the same way."""
+        if wal_kind == "object":
+            return RoleCosts(gateway=self.gateway, leader=self.leader)
+        return RoleCosts(
+            gateway=replace(self.gateway, batch_ms=self.file.gateway_ms),
+            leader=replace(self.leader, batch_ms=self.file.leader_ms),
+            serves_tail=True,
+        )
+
 
 MEDIAN: Final = Coefficients(
     gateway=CpuCost(cores=0.0537, batch_ms=0.473, gb_s=11.9),
     leader=CpuCost(cores=0.0266, batch_ms=0.164, gb_s=2.27),
+    file=BatchTimes(gateway_ms=2.47, leader_ms=2.25),
     node_cores=0.0324,
     compaction_gb_s=6.23,
     puts_per_object=1.03,
@@ -50,6 +91,7 @@ MEDIAN: Final = Coefficients(
 LOW: Final = Coefficients(
     gateway=CpuCost(cores=0.0457, batch_ms=0.332, gb_s=9.79),
     leader=CpuCost(cores=0.0264, batch_ms=0.123, gb_s=0.497),
+    file=BatchTimes(gateway_ms=2.42, leader_ms=1.97),
     node_cores=0.0295,
     compaction_gb_s=5.42,
     puts_per_object=1.01,
@@ -58,6 +100,7 @@ LOW: Final = Coefficients(
 HIGH: Final = Coefficients(
     gateway=CpuCost(cores=0.0543, batch_ms=0.57, gb_s=11.9),
     leader=CpuCost(cores=0.04, batch_ms=0.202, gb_s=2.33),
+    file=BatchTimes(gateway_ms=2.67, leader_ms=3.23),
     node_cores=0.036,
     compaction_gb_s=12.8,
     puts_per_object=1.06,

@@ -6,11 +6,13 @@ Each system is priced on the machine type that is cheapest for it. ``traffic`` p
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import Final
 
 from raylog.costs import peers
 from raylog.costs.bill import MONTH_S, ROOT_VOLUME_GIB, Bill, ColdNeed, Load, Need, bill
 from raylog.costs.cold import ColdRule, cold_assumptions, cold_class, cold_need, retained_objects_hz
+from raylog.costs.file_systems import FileUse, provision
 from raylog.costs.measured import CPU, HIGH, LOW, MEDIAN, Coefficients
 from raylog.costs.prices import Fee, Machine, Region
 from raylog.costs.sizing import ARM_ALLOWANCE, NODES_MAX, TLS_ALLOWANCE, Processes, smallest_layout, utilisation
@@ -34,6 +36,9 @@ class Setup:
     processes: Processes = field(default_factory=Processes)
     cold: ColdRule | None = None
     """None if all records stay in the standard storage class."""
+    file_system: str | None = None
+    """The key of the regional file system that holds a file WAL and the relay."""
+    relay: bool = False
 
 
 def compare(load: Load, region: Region, fee: Fee, wal: WalClass, setup: Setup | None = None) -> list[Bill]:
@@ -50,6 +55,8 @@ def compare(load: Load, region: Region, fee: Fee, wal: WalClass, setup: Setup | 
     ]
     if setup.cold is not None:
         others = [bill(replace(other.need, cold=ColdNeed()), region) for other in others]
+    if setup.file_system is not None:
+        others = [bill(replace(other.need, files=FileUse()), region) for other in others]
     return [cheapest(load, region, wal, setup), *others]
 
 
@@ -66,8 +73,12 @@ def dollars_range(load: Load, region: Region, wal: WalClass, setup: Setup) -> tu
 def cheapest(load: Load, region: Region, wal: WalClass, setup: Setup, measured: Coefficients = MEDIAN) -> Bill:
     """Return Raylog's bill on the machine type that costs least for this load.
 
-    Raises InvalidError if the load is too high for one cluster, or if the region has too few zones for the WAL.
+    Raises InvalidError if the load is too high for one cluster, or if the WAL, file system and region do not match.
     """
+    if setup.relay and setup.file_system is None:
+        raise InvalidError("--relay needs a regional file system: add --file-system, such as openzfs.")
+    if setup.file_system is not None and wal.kind != "file" and not setup.relay:
+        raise InvalidError("Only a file WAL and the relay use --file-system: add --wal file, --relay or both.")
     if wal.kind == "zones" and region.express_zones is not None and region.express_zones < _WAL_ZONES_MIN:
         raise InvalidError(
             f"A zones WAL needs S3 Express One Zone in {_WAL_ZONES_MIN} zones, but {region.name} has it in "
@@ -75,10 +86,11 @@ def cheapest(load: Load, region: Region, wal: WalClass, setup: Setup, measured: 
             "price file."
         )
     peak = _workload(load, setup, load.peak_mib_s)
+    smallest = partial(smallest_layout, has_file_system=setup.file_system is not None, relay=setup.relay)
     needs = [
         _need(load, setup, layout, machine, region)
         for machine in region.machines
-        if (layout := smallest_layout(peak, machine, region, wal, setup.processes, measured)) is not None
+        if (layout := smallest(peak, machine, region, wal, setup.processes, measured)) is not None
     ]
     if needs:
         return _cheapest_of(needs, region)
@@ -111,13 +123,14 @@ def _workload(load: Load, setup: Setup, mib_s: float) -> Workload:
 def usage(load: Load, setup: Setup, layout: Layout, machine: Machine, region: Region) -> Need:
     """Return what a given cluster uses at the average load, without a cold storage class."""
     average = traffic(_workload(load, setup, load.average_mib_s), layout, region)
-    wal_gib = layout.all_leaders * layout.wal.limits.capacity_bytes / _GIB if layout.wal.kind == "file" else 0.0
+    wal_gib = layout.all_leaders * layout.wal.limits.capacity_bytes / _GIB if layout.has_wal_volumes else 0.0
     return Need(
         system="Raylog",
         machine=machine,
         nodes=layout.nodes,
         volume_gib=layout.nodes * ROOT_VOLUME_GIB + wal_gib,
         stored_gib=load.retained_gib + _garbage_gib(load, layout, average) + _kept_gib(load, setup, average, region),
+        files=average.files if layout.has_file_system else None,
         writes_hz=average.puts_hz,
         wal_writes_hz=average.wal_puts_hz,
         wal_gib=average.wal_bytes_s * MONTH_S / _GIB,
@@ -129,14 +142,18 @@ def usage(load: Load, setup: Setup, layout: Layout, machine: Machine, region: Re
 
 def _need(load: Load, setup: Setup, layout: Layout, machine: Machine, region: Region) -> Need:
     average = traffic(_workload(load, setup, load.average_mib_s), layout, region)
+    peak = _workload(load, setup, load.peak_mib_s)
     need = replace(
         usage(load, setup, layout, machine, region),
         assumptions=(
-            *_node_assumptions(_workload(load, setup, load.peak_mib_s), layout, machine, region),
+            *_node_assumptions(peak, layout, machine, region),
             *_traffic_assumptions(load, setup, average, region),
             *_storage_assumptions(load, setup, layout, average, region),
         ),
     )
+    if setup.file_system is not None:
+        size = provision(region.file_system(setup.file_system), traffic(peak, layout, region).files)
+        need = replace(need, file_system=size, warnings=(*size.warnings(load.zones), *_relay_warnings(peak, layout)))
     if setup.cold is None:
         return need
     prices = cold_class(region)
@@ -179,12 +196,23 @@ def _node_assumptions(peak: Workload, layout: Layout, machine: Machine, region: 
             "One node is the Ray head. It serves clients, but runs no leader processes. With --leaders, it must "
             "advertise no CPUs to Ray for that."
         )
-    if layout.wal.kind == "file":
+    if layout.has_wal_volumes:
         yield "A WAL volume is in one zone. If that zone fails, unflushed records are unavailable until it recovers."
     if layout.wal.kind == "zones":
         yield (
             f"Each leader writes to its WAL's {len(layout.wal.buckets)} buckets every "
-            f"{layout.wal.zone_limits.interval_s * 1000:g} ms without a break, which is the worst case."
+            f"{layout.wal.zone_limits.interval_s * 1000:g} ms without a break, which is the worst case. CPU time is "
+            "that of a file WAL."
+        )
+
+
+def _relay_warnings(peak: Workload, layout: Layout) -> Iterator[str]:
+    if peak.zones > 1 and not layout.relay:
+        yield "Records cross zones over sockets. Add --relay to pass them through the file system."
+    elif peak.zones > 1 and not layout.relays(peak):
+        yield (
+            f"Warning: batches below {layout.limits.relay.chunk_bytes_min / KIB:g} KiB are priced as crossing zones "
+            "over sockets, because the relay takes them only if several leave together."
         )
 
 
@@ -195,13 +223,21 @@ def _traffic_assumptions(load: Load, setup: Setup, average: Traffic, region: Reg
         "read at the end of the log. Clients are spread evenly over the zones."
     )
     if load.zones > 1:
-        way = "through the bucket" if average.path == "bucket" else "directly"
+        way = "through the relay" if average.relayed_bytes_s else "directly"
+        way = "through the bucket" if average.path == "bucket" else way
         yield f"Records go {way} to leaders in other zones."
     yield (
         f"For each byte produced, {average.between_zones_bytes_s / written:.3f} cross between zones, "
         f"{average.to_bucket_bytes_s / written:.2f} go to the bucket and "
         f"{average.from_bucket_bytes_s / written:.2f} come from it."
     )
+    if setup.file_system is not None:
+        yield (
+            f"For each byte produced, {average.files.written_bytes_s / written:.2f} go to the file system and "
+            f"{average.files.read_bytes_s / written:.2f} come from it. It is sized for the peak, and for full WALs."
+        )
+        if (copies := region.file_system(setup.file_system).disk_writes) > 1:
+            yield f"The file server writes each byte to its disks {copies:g} times."
     if region.nat_gib:
         gib = (average.to_bucket_bytes_s + average.from_bucket_bytes_s + average.wal_bytes_s) * MONTH_S / _GIB
         yield (

@@ -57,6 +57,30 @@ class ColdClass:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class FileSystem:
+    """The prices and sizes of a regional file system. prices.toml explains the fields."""
+
+    key: str
+    """Its name for ``--file-system``."""
+    name: str
+    storage_gib_month: float
+    storage_gib_min: float
+    mb_s_month: float
+    """The price of provisioned throughput, or 0 if there is none."""
+    tiers_mb_s: tuple[float, ...]
+    """Empty if any throughput can be provisioned."""
+    mb_s_max: float
+    disk_writes: float
+    write_weight: float
+    read_weight: float
+    iops_month: float
+    iops_per_gib: float
+    iops_min: float
+    written_gib: float
+    read_gib: float
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Machine:
     name: str
     cpus: int
@@ -96,6 +120,18 @@ class Region:
     """The average delay between the end of a deleted object's retention period and its removal by the provider."""
     cold: ColdClass | None = None
     """None if the price file omits the cold storage class."""
+    file_systems: tuple[FileSystem, ...] = ()
+
+    def file_system(self, key: str) -> FileSystem:
+        """Return a regional file system. Raises InvalidError if the region has no price for it."""
+        for each in self.file_systems:
+            if each.key == key:
+                return each
+        known = ", ".join(each.key for each in self.file_systems)
+        raise InvalidError(
+            f"There is no price for the file system '{key}' in {self.name}{known and f', only for {known}'}: add it to "
+            "a copy of the price file."
+        )
 
     def machine(self, name: str) -> Machine:
         """Return a machine type. Raises InvalidError if the region has no price for it."""
@@ -214,6 +250,13 @@ class _Table:
     def number_or(self, key: str, default: float) -> float:
         return self.number(key) if key in self.values else default
 
+    def numbers(self, key: str) -> tuple[float, ...]:
+        """Return an optional list of numbers."""
+        what, found = f"{self._where}: '{key}'", self.values.get(key, [])
+        if not isinstance(found, list):
+            raise InvalidError(f"{what} is not a list of numbers such as [160, 320].")
+        return tuple(_number(each, what) for each in found)
+
     def steps(self, key: str) -> Steps:
         what = f"{self._where}: '{key}'"
         found = self.value(key)
@@ -251,6 +294,35 @@ def _region(table: _Table, name: str, machines: Mapping[str, Any], as_of: str) -
         nat_gib=table.number_or("nat_gib", 0.0),
         expiry_delay_s=table.number_or("expiry_delay_hours", 0.0) * 3600,
         cold=_cold_class(table.table("cold")) if "cold" in table.values else None,
+        file_systems=_file_systems(table.table("file_systems")) if "file_systems" in table.values else (),
+    )
+
+
+def _file_systems(table: _Table) -> tuple[FileSystem, ...]:
+    return tuple(_file_system(key, table.table(key)) for key in table.values)
+
+
+def _file_system(key: str, table: _Table) -> FileSystem:
+    tiers = table.numbers("tiers_mb_s")
+    mb_s_max = min(table.number_or("mb_s_max", math.inf), max(tiers, default=math.inf))
+    if not mb_s_max:
+        raise InvalidError(f"The file system {key} has no throughput: raise its 'mb_s_max' or 'tiers_mb_s' above 0.")
+    return FileSystem(
+        key=key,
+        name=str(table.value("name")),
+        storage_gib_month=table.number("storage_gib_month"),
+        storage_gib_min=table.number_or("storage_gib_min", 0.0),
+        mb_s_month=table.number_or("mb_s_month", 0.0),
+        tiers_mb_s=tiers,
+        mb_s_max=mb_s_max,
+        disk_writes=table.number_or("disk_writes", 1.0),
+        write_weight=table.number_or("write_weight", 1.0),
+        read_weight=table.number_or("read_weight", 1.0),
+        iops_month=table.number_or("iops_month", 0.0),
+        iops_per_gib=table.number_or("iops_per_gib", 0.0),
+        iops_min=table.number_or("iops_min", 0.0),
+        written_gib=table.number_or("written_gib", 0.0),
+        read_gib=table.number_or("read_gib", 0.0),
     )
 
 

@@ -10,7 +10,7 @@ from bisect import bisect_left
 from dataclasses import dataclass, replace
 from typing import Final
 
-from raylog.costs.measured import FANOUT, Coefficients
+from raylog.costs.measured import FANOUT, Coefficients, RoleCosts
 from raylog.costs.prices import Machine, Region
 from raylog.costs.traffic import Layout, Traffic, Workload, traffic
 from raylog.model.capacity import BUSY_MAX, Capacity
@@ -47,7 +47,15 @@ class Processes:
 
 
 def smallest_layout(
-    peak: Workload, machine: Machine, region: Region, wal: WalClass, chosen: Processes, measured: Coefficients
+    peak: Workload,
+    machine: Machine,
+    region: Region,
+    wal: WalClass,
+    chosen: Processes,
+    measured: Coefficients,
+    *,
+    has_file_system: bool = False,
+    relay: bool = False,
 ) -> Layout | None:
     """Return the smallest cluster layout that handles ``peak``, or None if it needs more than ``NODES_MAX`` nodes."""
     counts, defaults = range(peak.zones, NODES_MAX + 1, peak.zones), ClusterConfig()
@@ -59,6 +67,8 @@ def smallest_layout(
             leaders=chosen.leaders or defaults.leaders_on(machine.cpus),
             head_has_leaders=nodes < LEADERLESS_HEAD_NODES_MIN,
             wal=wal,
+            has_file_system=has_file_system,
+            relay=relay,
             measured=measured,
         )
 
@@ -93,19 +103,19 @@ def utilisation(peak: Workload, layout: Layout, machine: Machine, region: Region
     leader_nodes = nodes if layout.head_has_leaders else nodes - 1
     leaders = math.ceil(layout.all_leaders / leader_nodes)
     left = traffic(replace(peak, zones=zones), replace(layout, nodes=nodes, leaders=leaders), region)
-    measured = layout.measured
+    measured, roles = layout.measured, layout.roles
     compaction_cpus = left.rewritten_bytes_s / 1e9 * measured.compaction_gb_s
-    cpus = measured.node_cores + layout.gateways * measured.gateway.cores + leaders * measured.leader.cores
-    cpus += _gateway_cpus(peak, measured) / nodes + (_leader_cpus(peak, measured) + compaction_cpus) / leader_nodes
+    cpus = measured.node_cores + layout.gateways * roles.gateway.cores + leaders * roles.leader.cores
+    cpus += _gateway_cpus(peak, roles) / nodes + (_leader_cpus(peak, roles) + compaction_cpus) / leader_nodes
     return Utilisation(
-        network=_node_bytes_s(peak, left, nodes, leader_nodes) / (machine.network_mib_s * MIB),
+        network=_node_bytes_s(peak, layout, left, nodes, leader_nodes) / (machine.network_mib_s * MIB),
         cpu=cpus * _allowance(machine) / machine.cpus,
         memory=_node_gib(layout, leaders) / (machine.memory_gib or math.inf),
         processes=max(
-            _gateways_needed(peak, machine, measured) / layout.all_gateways,
+            _gateways_needed(peak, machine, roles) / layout.all_gateways,
             _leaders_needed(peak, machine, layout, region) / layout.all_leaders,
         ),
-        volume=peak.bytes_s / leader_nodes / _VOLUME_BYTES_S if layout.wal.kind == "file" else 0.0,
+        volume=peak.bytes_s / leader_nodes / _VOLUME_BYTES_S if layout.has_wal_volumes else 0.0,
     )
 
 
@@ -113,16 +123,16 @@ def _allowance(machine: Machine) -> float:
     return TLS_ALLOWANCE * (ARM_ALLOWANCE if machine.is_arm else 1)
 
 
-def _gateway_cpus(peak: Workload, measured: Coefficients) -> float:
+def _gateway_cpus(peak: Workload, measured: RoleCosts) -> float:
     """Return the gateways' variable CPU time, assuming that producing a byte costs as much as consuming it once."""
     return measured.gateway.variable_cores(peak.bytes_s, peak.batch_bytes) * (1 + peak.fanout) / (1 + FANOUT)
 
 
-def _leader_cpus(peak: Workload, measured: Coefficients) -> float:
-    return measured.leader.variable_cores(peak.bytes_s, peak.batch_bytes)
+def _leader_cpus(peak: Workload, measured: RoleCosts) -> float:
+    return measured.leader_cores(peak.bytes_s, peak.batch_bytes, peak.tail_reads)
 
 
-def _gateways_needed(peak: Workload, machine: Machine, measured: Coefficients) -> float:
+def _gateways_needed(peak: Workload, machine: Machine, measured: RoleCosts) -> float:
     """Return the number of gateways that the peak load needs, given that each uses at most one core."""
     allowance = _allowance(machine)
     capacity = Capacity.across(peak.zones, measured.gateway.cores * allowance)
@@ -134,20 +144,24 @@ def _leaders_needed(peak: Workload, machine: Machine, layout: Layout, region: Re
 
     A leader is limited by its one core, and by the load at which the balancer moves partitions away from it.
     """
-    measured, batches_hz = layout.measured, peak.bytes_s / peak.batch_bytes
+    measured, batches_hz = layout.roles, peak.bytes_s / peak.batch_bytes
     cores = (_leader_cpus(peak, measured) + layout.all_leaders * measured.leader.cores) * _allowance(machine)
     received_bytes_s = peak.bytes_s / (peak.zones if traffic(peak, layout, region).path == "bucket" else 1)
-    load = weight(received_bytes_s, 0, batches_hz + peak.fanout * min(batches_hz, peak.partitions * FETCHES_HZ_MAX))
+    sent_bytes_s = 0.0 if layout.wal.kind == "object" else peak.bytes_s * peak.tail_reads
+    fetches_hz = peak.fanout * min(batches_hz, peak.partitions * FETCHES_HZ_MAX)
+    load = weight(received_bytes_s, sent_bytes_s, batches_hz + fetches_hz)
     return Capacity.across(peak.zones).needed(max(cores, load / layout.limits.balance.leader_bytes_max))
 
 
-def _node_bytes_s(peak: Workload, left: Traffic, nodes: int, leader_nodes: int) -> float:
-    """Return the outbound or inbound byte rate of a node that runs leaders, whichever is higher."""
-    between_nodes = (left.between_zones_bytes_s + left.within_zones_bytes_s) / nodes
+def _node_bytes_s(peak: Workload, layout: Layout, left: Traffic, nodes: int, leader_nodes: int) -> float:
+    """Return the outbound or inbound byte rate of a node that runs leaders, whichever is higher. A relayed byte counts
+    as if it took the socket, as it does after a fault."""
+    between_nodes = (left.between_zones_bytes_s + left.relayed_bytes_s + left.within_zones_bytes_s) / nodes
+    wal_bytes_s = peak.bytes_s if layout.has_shared_wal else left.wal_bytes_s
     sent = peak.bytes_s * peak.fanout + left.to_bucket_bytes_s - left.rewritten_bytes_s
     received = peak.bytes_s + left.from_bucket_bytes_s - left.rewritten_bytes_s
     return (
-        max(sent / nodes + left.wal_bytes_s / leader_nodes, received / nodes)
+        max(sent / nodes + wal_bytes_s / leader_nodes, received / nodes)
         + between_nodes
         + left.rewritten_bytes_s / leader_nodes
     )

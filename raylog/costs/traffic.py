@@ -13,7 +13,8 @@ import math
 from dataclasses import dataclass, field
 from typing import Final, Literal
 
-from raylog.costs.measured import MEDIAN, Coefficients
+from raylog.costs.file_systems import FileUse
+from raylog.costs.measured import MEDIAN, Coefficients, RoleCosts
 from raylog.costs.prices import Region
 from raylog.model.limits import Limits
 from raylog.model.settings.zone_prices import ZonePrices
@@ -39,6 +40,12 @@ _PACKET_OVERHEAD: Final = 1.01
 """Bytes on the wire per payload byte of a large transfer."""
 _HEDGED_SHARE: Final = 0.02
 """The fraction of an object WAL's bytes that are sent twice (``raylog.storage.stores.race``)."""
+_POINTER_BYTES: Final = 360
+"""Cross-zone bytes each time that a batch is relayed: its pointer, the small frames around it, and TCP/IP headers."""
+_FALLBACK_SHARE: Final = 0.0025
+"""The fraction of relayed bytes that take the socket after a slow write or read, fitted to the simulation."""
+_BLOCK_BYTES: Final = 4096
+"""The unit of direct I/O: at most the padding of a chunk in a ring, and what each commit reads of the WAL's fence."""
 _ZONES_WAL_PUT_S: Final = 0.006
 """The modelled PUT latency of S3 Express. Until a record's first PUT completes, a zones WAL includes the record again
 in every further write."""
@@ -70,6 +77,12 @@ class Workload:
             return self.zones_per_partition
         return min(self.fanout, self.zones * (1 - math.pow(self.cross_zone_share, max(1.0, self.fanout))))
 
+    @property
+    def tail_reads(self) -> float:
+        """How often the leader of a file or zones WAL sends each byte: to each consumer in its own zone, and once to
+        each other zone that has a consumer."""
+        return self.fanout / self.zones + self.reading_zones * self.cross_zone_share
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Layout:
@@ -83,6 +96,10 @@ class Layout:
     head_has_leaders: bool = True
     """If False, the Ray head runs gateways but no leaders."""
     wal: WalClass
+    has_file_system: bool = False
+    """Whether a file WAL is on a regional file system instead of volumes."""
+    relay: bool = False
+    """Whether that file system has a relay. This implies ``has_file_system``."""
     path: ProducePath = "auto"
     rewritten_share: float | None = None
     """The measured fraction of produced bytes that object compaction rewrote. Set it to model a short period, in which
@@ -98,6 +115,22 @@ class Layout:
     def all_leaders(self) -> int:
         return (self.nodes if self.head_has_leaders else self.nodes - 1) * self.leaders
 
+    @property
+    def has_shared_wal(self) -> bool:
+        return self.wal.kind == "file" and (self.has_file_system or self.relay)
+
+    @property
+    def has_wal_volumes(self) -> bool:
+        return self.wal.kind == "file" and not self.has_shared_wal
+
+    def relays(self, load: Workload) -> bool:
+        """Return whether records use the relay. Each request is assumed to have one batch, and to leave alone."""
+        return self.relay and load.zones > 1 and load.batch_bytes >= self.limits.relay.chunk_bytes_min
+
+    @property
+    def roles(self) -> RoleCosts:
+        return self.measured.roles(self.wal.kind)
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Traffic:
@@ -107,6 +140,8 @@ class Traffic:
     path: Literal["leader", "bucket"]
     """The path that records take to leaders in other zones."""
     between_zones_bytes_s: float
+    relayed_bytes_s: float
+    """Records that cross zones through the relay, and so are not in ``between_zones_bytes_s``."""
     within_zones_bytes_s: float
     """An upper bound of the traffic between different nodes of the same zone."""
     to_bucket_bytes_s: float
@@ -121,6 +156,8 @@ class Traffic:
     wal_puts_hz: float
     """PUT requests to the buckets of a zones WAL."""
     wal_bytes_s: float
+    files: FileUse
+    """The use of the regional file system."""
 
 
 def traffic(load: Workload, layout: Layout, region: Region) -> Traffic:
@@ -139,6 +176,7 @@ def traffic(load: Workload, layout: Layout, region: Region) -> Traffic:
     return Traffic(
         path="bucket" if uploads.bytes_s else "leader",
         between_zones_bytes_s=_between_zones(load, layout, uploads, slots),
+        relayed_bytes_s=sum(_far_bytes_s(load, layout, uploads)) if layout.relays(load) else 0.0,
         within_zones_bytes_s=_within_zones(load, layout),
         to_bucket_bytes_s=(sent_bytes_s + rewritten_bytes_s) * _PACKET_OVERHEAD,
         from_bucket_bytes_s=(read_bytes_s + rewritten_bytes_s) * _PACKET_OVERHEAD,
@@ -149,6 +187,7 @@ def traffic(load: Workload, layout: Layout, region: Region) -> Traffic:
         gets_hz=(read_hz + rewritten_hz) * measured.gets_per_read + layout.all_leaders / common_moment.REQUEST_POLL_S,
         wal_puts_hz=layout.all_leaders * len(layout.wal.buckets) / layout.wal.zone_limits.interval_s,
         wal_bytes_s=_zones_wal_bytes_s(load, layout),
+        files=_files(load, layout, uploads),
     )
 
 
@@ -256,8 +295,33 @@ def _consumer_reads(load: Workload, layout: Layout, uploads: _Objects, slots: _O
     return bytes_s, gets_hz
 
 
+def _far_bytes_s(load: Workload, layout: Layout, uploads: _Objects) -> tuple[float, float]:
+    """Return the records' bytes per second that gateways send to leaders in other zones, and that they fetch there."""
+    far_bytes_s = load.bytes_s * load.cross_zone_share
+    fetched = 0.0 if layout.wal.kind == "object" else far_bytes_s * load.reading_zones
+    return max(0.0, far_bytes_s - uploads.bytes_s), fetched
+
+
+def _files(load: Workload, layout: Layout, uploads: _Objects) -> FileUse:
+    """Predict the use of the regional file system (docs/design/relay.md). Only batches below a block are assumed to
+    share a write."""
+    produced, fetched = _far_bytes_s(load, layout, uploads) if layout.relays(load) else (0.0, 0.0)
+    to_wal, to_rings = (load.bytes_s, produced) if layout.has_shared_wal else (0.0, produced + fetched)
+    writes_hz = (to_wal + to_rings) / max(load.batch_bytes, _BLOCK_BYTES)
+    rings = (layout.all_gateways + layout.all_leaders) * layout.limits.relay.ring_bytes if layout.relay else 0
+    wals = layout.all_leaders * layout.wal.limits.capacity_bytes if layout.has_shared_wal else 0
+    return FileUse(
+        written_bytes_s=to_wal + to_rings * (1 + _BLOCK_BYTES / load.batch_bytes),
+        read_bytes_s=produced + fetched + writes_hz * _BLOCK_BYTES,
+        writes_hz=writes_hz,
+        stored_bytes=rings + wals,
+    )
+
+
 def _between_zones(load: Workload, layout: Layout, uploads: _Objects, slots: _Objects) -> float:
-    records = load.bytes_s * load.cross_zone_share - uploads.bytes_s
+    records = sum(_far_bytes_s(load, layout, uploads))
+    if layout.relays(load):
+        records *= _FALLBACK_SHARE + _POINTER_BYTES / load.batch_bytes
     descriptions = uploads.bytes_s / load.batch_bytes * _REFERENCE_BYTES
     exchanges_hz = uploads.hz * uploads.leaders
     if layout.wal.kind == "object":
@@ -265,8 +329,6 @@ def _between_zones(load: Workload, layout: Layout, uploads: _Objects, slots: _Ob
         polls_hz = slots.hz * load.fanout * (load.zones - 1)
         descriptions += polls_hz * load.partitions / layout.all_leaders / load.zones * _NAMED_BYTES
         exchanges_hz += polls_hz
-    else:
-        records += load.bytes_s * load.reading_zones * load.cross_zone_share
     idle = layout.nodes * load.cross_zone_share * _NODE_BYTES_S
     return records * _PACKET_OVERHEAD + descriptions + exchanges_hz * _EXCHANGE_BYTES + idle
 

@@ -59,6 +59,8 @@ class Cloud:
     region: str = ""
     machine: str = ""
     prices: Path = SHIPPED
+    file_system: str = ""
+    relay: bool = False
     boot_s: tuple[float, float] = (60, 180)
     idle_s: float = 900
     """How long Ray keeps a drained node."""

@@ -103,6 +103,8 @@ def cloud(table: Table, *, is_full_size: bool) -> Cloud:
         region=table.text("region", ""),
         machine=table.text("machine", ""),
         prices=table.path("prices") if table.has("prices") else usual.prices,
+        file_system=table.text("file_system", ""),
+        relay=table.flag("relay"),
         boot_s=_boot_s(table, usual.boot_s),
         idle_s=table.duration_s("idle_timeout", usual.idle_s),
         spot_losses_per_node_hour=spot.fraction("losses_per_hour", 0),
@@ -110,6 +112,8 @@ def cloud(table: Table, *, is_full_size: bool) -> Cloud:
     )
     spot.finish()
     table.finish()
+    if made.relay and not made.file_system:
+        raise table.wrong("relay", "false, unless 'cloud.file_system' names a file system such as openzfs")
     return made
 
 

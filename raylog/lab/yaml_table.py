@@ -89,6 +89,12 @@ class Table:
             raise self.wrong(key, "a string")
         return value.strip()
 
+    def flag(self, key: str) -> bool:
+        value = self._get(key, False)
+        if not isinstance(value, bool):
+            raise self.wrong(key, "true or false")
+        return value
+
     def choice(self, key: str, choices: Iterable[str], default: str | None = None) -> str:
         value = self._get(key, default)
         if value not in choices:

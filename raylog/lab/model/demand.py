@@ -10,6 +10,7 @@ from itertools import accumulate
 from typing import Final, NamedTuple
 
 import numpy as np
+from numpy.typing import NDArray
 
 from raylog.costs.measured import FANOUT, MEDIAN
 from raylog.costs.sizing import ARM_ALLOWANCE, FETCHES_HZ_MAX
@@ -76,20 +77,9 @@ class Demand:
 
     def _price_bytes(self) -> None:
         scenario = self._scenario
-        factor = scenario.cpu_factor * (ARM_ALLOWANCE if scenario.machine.is_arm else 1)
-        self.gateway_fixed, self.leader_fixed = factor * MEDIAN.gateway.cores, factor * MEDIAN.leader.cores
-        self.node_fixed = factor * MEDIAN.node_cores + scenario.gateways_per_node * self.gateway_fixed
-        """The cores that a node uses without load and leaders."""
-        batches = [load.batch_bytes for load in self._loads]
-        self.gateway_s = factor * self._by_load([MEDIAN.gateway.variable_cores(1, one) for one in batches])
-        self.gateway_s /= 1 + FANOUT
-        """CPU seconds for each byte that is produced or read."""
-        self.leader_s = factor * self._by_load([MEDIAN.leader.variable_cores(1, one) for one in batches])
         configs = [effective(topic.config, scenario.broker) for topic in scenario.topics]
         expiring_ms = scenario.limits.compaction.expiring_s * 1000
         rewritten = ~np.array([one.deletable and 0 <= one.retention_ms <= expiring_ms for one in configs])[self.topic]
-        self.home_s: Floats = self.leader_s + rewritten * factor * MEDIAN.compaction_gb_s / 1e9
-        """CPU seconds on the leader's node for each produced byte, including object compaction."""
         classes = [Topic(name="", partitions=0, wal=wal).wal_class for wal in scenario.wals]
         is_object, zones = np.array([one.kind == "object" for one in classes])[self.wal], len(scenario.zones)
         may_upload = np.array([zones > 1 and one.produce_path != "leader" for one in configs])
@@ -99,8 +89,29 @@ class Demand:
         self.tail_reads: Floats = ~self.is_uploaded * self.groups / zones + far_reads
         """How often the leader sends each byte from its tail cache. Uploads bypass that cache."""
         crossing = ~self.is_uploaded * (1 - 1 / zones) + far_reads
-        self.home_bytes: Floats = rewritten + crossing + np.array([len(one.buckets) for one in classes])[self.wal]
+        copies = [int(scenario.file_system is not None) if one.kind == "file" else len(one.buckets) for one in classes]
+        self.home_bytes: Floats = rewritten + crossing + np.array(copies)[self.wal]
         """What the leader's node sends for each produced byte. A gateway's node sends each byte that it serves."""
+        self._price_cpu(rewritten)
+
+    def _price_cpu(self, rewritten: NDArray[np.bool_]) -> None:
+        scenario = self._scenario
+        factor = scenario.cpu_factor * (ARM_ALLOWANCE if scenario.machine.is_arm else 1)
+        wals = scenario.wals
+        self.gateway_s: Floats = np.zeros_like(self.batch_bytes)
+        """CPU seconds for each byte that is produced or read."""
+        self.leader_s: Floats = np.zeros_like(self.batch_bytes)
+        self.gateway_fixed, self.leader_fixed = factor * MEDIAN.gateway.cores, factor * MEDIAN.leader.cores
+        kinds = self.load * len(wals) + self.wal
+        for kind, first in zip(*np.unique(kinds, return_index=True), strict=True):
+            streams, batch_bytes = kinds == kind, self.batch_bytes[first]
+            roles = MEDIAN.roles(wals[self.wal[first]])
+            self.gateway_s[streams] = factor * roles.gateway.variable_cores(1, batch_bytes) / (1 + FANOUT)
+            self.leader_s[streams] = factor * roles.leader_cores(1, batch_bytes, self.tail_reads[first])
+        self.node_fixed = factor * MEDIAN.node_cores + scenario.gateways_per_node * self.gateway_fixed
+        """The cores that a node uses without load and leaders."""
+        self.home_s: Floats = self.leader_s + rewritten * factor * MEDIAN.compaction_gb_s / 1e9
+        """CPU seconds on the leader's node for each produced byte, including object compaction."""
 
     def place_clients(self, zones: Collection[str]) -> None:
         """Spread the clients over these zones. A group's members read ranges of partitions, and alternate zones."""

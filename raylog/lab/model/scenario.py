@@ -8,7 +8,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from raylog.costs import prices
-from raylog.costs.prices import Machine, Region
+from raylog.costs.prices import FileSystem, Machine, Region
 from raylog.lab.experiment import HEAD, Kind
 from raylog.lab.shapes import Shape
 from raylog.model.config import ClusterConfig
@@ -28,7 +28,7 @@ KINDS: Final = frozenset(
 """The events that can be simulated."""
 NOT_MODELLED: Final = (
     "latency, client timeouts and limits on requests in flight",
-    "memory, and the throughput of the bucket and of WAL volumes",
+    "memory, and the throughput of the bucket, of WAL volumes and of a file system",
     "slow consumers, and group rebalances",
     "the dip in throughput while partitions move, and the CPU time of transactions, log compaction and idle partitions",
     "a full producer buffer, which also delays that producer's other partitions",
@@ -132,6 +132,9 @@ class Scenario:
     zones: tuple[str, ...] = ("a", "b", "c")
     machine: Machine = field(default_factory=_default_machine)
     region: Region = field(default_factory=_default_region)
+    file_system: FileSystem | None = None
+    """The regional file system that holds the file WAL and the relay."""
+    relay: bool = False
     gateways: int = 0
     leaders: int = 0
     """Like ``gateways``, per node. 0 stands for the default of ``raylog start``."""

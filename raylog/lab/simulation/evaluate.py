@@ -3,7 +3,7 @@
 ``raylog.lab.report.simulated.TERMS`` defines the figures.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -68,7 +68,7 @@ def evaluate(
         nodes_limit=scenario.nodes_max if is_autoscaled else None,
         limited_s=_total(timeline.seconds[needed > ideal]),
         policy_faults=[f"At {duration(max(0, one.at_s))}: {one.label.rstrip('.')}." for one in timeline.policy_faults],
-        notes=list(notes),
+        notes=[*notes, *_file_system_notes(scenario, costs)],
         assumptions=_assumptions(scenario, timeline),
         not_modelled=list(NOT_MODELLED),
         source=source,
@@ -138,6 +138,13 @@ def _summary(timeline: Timeline, needed: Floats, costs: Costs) -> Summary:
         overprovisioned_s=_total(seconds[surplus > 0]),
         overprovisioned_node_hours=_total(surplus.clip(min=0) * seconds / _HOUR_S),
     )
+
+
+def _file_system_notes(scenario: Scenario, costs: Costs) -> Iterator[str]:
+    if costs.file_system is not None:
+        relay = "with" if scenario.relay else "without"
+        yield f"The nodes' cost includes a file system for the peak, {relay} a relay: {costs.file_system}."
+        yield from costs.file_system.warnings(len(scenario.zones))
 
 
 def _assumptions(scenario: Scenario, timeline: Timeline) -> dict[str, str]:

@@ -1,7 +1,8 @@
 """Prices a simulated run with the formulas of ``raylog cost estimate``.
 
 The estimate describes a steady month. Each row of a run costs its share of a month with that row's nodes and load, so a
-byte pays for its whole retention when it is offered.
+byte pays for its whole retention when it is offered. A file system is provisioned for the run's peak throughout, and
+counts towards the nodes, as volumes do.
 """
 
 from collections import defaultdict
@@ -12,6 +13,7 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from raylog.costs.bill import MONTH_S, ROOT_VOLUME_GIB, Load, Need, bill
+from raylog.costs.file_systems import FileUse, Provisioned, provision
 from raylog.costs.needs import Setup, usage
 from raylog.costs.sizing import LEADERLESS_HEAD_NODES_MIN
 from raylog.costs.traffic import Layout, ProducePath
@@ -33,6 +35,7 @@ class Costs(NamedTuple):
     requests: Floats
     storage: Floats
     traffic: Floats
+    file_system: Provisioned | None = None
 
     @property
     def total(self) -> Floats:
@@ -42,12 +45,17 @@ class Costs(NamedTuple):
 def price(scenario: Scenario, timeline: Timeline, *, serving: Floats, billed: Floats) -> Costs:
     """Price the timeline's offered load on a cluster with these numbers of nodes."""
     node = Need(system="Raylog", machine=scenario.machine, nodes=1, volume_gib=ROOT_VOLUME_GIB)
-    monthly = np.zeros((len(_CAUSES), len(serving)))
+    monthly = np.zeros((len(_CAUSES) + len(FileUse._fields), len(serving)))
     monthly[0] = billed * bill(node, scenario.region).dollars
     for wal in timeline.wals:
         for path, share in _path_shares(scenario, timeline, wal).items():
             monthly += share * _monthly(scenario, timeline, wal, path, serving)
-    return Costs(*(monthly * timeline.seconds / MONTH_S))
+    size, files = None, monthly[len(_CAUSES) :]
+    if scenario.file_system is not None:
+        size = provision(scenario.file_system, FileUse(*files.max(axis=1).tolist()))
+        monthly[0] += [size.dollars + size.metered_dollars_s(FileUse(*use)) * MONTH_S for use in files.T]
+    nodes, requests, storage, traffic = monthly[: len(_CAUSES)] * timeline.seconds / MONTH_S
+    return Costs(nodes, requests, storage, traffic, size)
 
 
 def retention_s(scenario: Scenario, timeline: Timeline, topics: Sequence[Topic]) -> float:
@@ -68,7 +76,8 @@ def _path_shares(scenario: Scenario, timeline: Timeline, wal: str) -> dict[Produ
 
 
 def _monthly(scenario: Scenario, timeline: Timeline, wal: str, path: ProducePath, serving: Floats) -> Floats:
-    """Return the monthly dollars of one WAL class, by cause and row, if all its records took ``path``."""
+    """Return the monthly dollars of one WAL class, by cause and row, if all its records took ``path``. The fields of
+    its ``FileUse`` follow the causes."""
     topics = [topic for topic in scenario.topics if topic.wal == wal]
     rates, kept_s = timeline.wals[wal], retention_s(scenario, timeline, topics)
     idle = Setup(partitions=sum(topic.partitions for topic in topics))
@@ -77,6 +86,8 @@ def _monthly(scenario: Scenario, timeline: Timeline, wal: str, path: ProducePath
         gateways=scenario.gateways_per_node,
         leaders=scenario.leaders_per_node,
         wal=topics[0].wal_class,
+        has_file_system=scenario.file_system is not None,
+        relay=scenario.relay,
         path=path,
         limits=scenario.limits,
     )
@@ -95,7 +106,7 @@ def _monthly(scenario: Scenario, timeline: Timeline, wal: str, path: ProducePath
         need = usage(load, setup, sized, scenario.machine, scenario.region)
         without_root_volumes = replace(need, volume_gib=need.volume_gib - nodes * ROOT_VOLUME_GIB)
         lines = {line.cause: line.dollars or 0.0 for line in bill(without_root_volumes, scenario.region).lines}
-        return [lines[cause] for cause in _CAUSES]
+        return [*(lines[cause] for cause in _CAUSES), *(need.files or FileUse())]
 
     keys = np.column_stack((np.maximum(1, serving.round()), np.log1p(rates.offered_bytes_s) // np.log(_SIMILAR)))
     groups, inverse = np.unique(keys, axis=0, return_inverse=True)

@@ -13,7 +13,7 @@ from raylog.costs.sizing import Processes, smallest_layout
 from raylog.costs.traffic import Workload
 from raylog.lab.experiment import NODES_MAX, PARTITIONS_MAX, Cloud, Experiment, Kind, LocalCluster
 from raylog.lab.facts import duration
-from raylog.lab.model.scenario import KINDS, MACHINE, WAL_URLS, Event, Load, Scenario, Shaped, Topic
+from raylog.lab.model.scenario import KINDS, MACHINE, Event, Load, Scenario, Shaped, Topic
 from raylog.lab.shapes import zipf
 from raylog.lab.simulated_keys import FULL_SIZE_RECORDS_HZ
 from raylog.lab.simulation.traced import traced_load
@@ -23,7 +23,6 @@ from raylog.model.limits import KIB, MIB, Limits
 from raylog.model.settings import broker_config, topic_config
 from raylog.scaling.spec import read_policy
 from raylog.storage.stores.latency_model import LATENCY_MODELS, NO_LATENCY
-from raylog.storage.wals.wal_class import parse_wal_class
 
 _MIN: Final = "raylog.scaling.nodes.min"
 _MAX: Final = "raylog.scaling.nodes.max"
@@ -70,6 +69,8 @@ def scenario_of(experiment: Experiment, trace: Trace | None) -> tuple[Scenario, 
         zones=spec.zones,
         machine=_machine(cloud, region),
         region=region,
+        file_system=region.file_system(cloud.file_system) if cloud.file_system else None,
+        relay=cloud.relay,
         gateways=spec.options.get("gateways", 0),
         leaders=spec.options.get("leaders", 0),
         boot_s=cloud.boot_s,
@@ -189,7 +190,8 @@ def _rates(scenario: Scenario, at_s: float) -> list[float]:
 
 
 def _estimated_nodes(scenario: Scenario, at_s: float) -> int:
-    """Size a cluster for the load at one time, as ``raylog cost estimate`` does, but without memory and volumes."""
+    """Size a cluster for the load at one time, as ``raylog cost estimate`` does for the busiest WAL class, but without
+    memory."""
     rates = list(zip(_rates(scenario, at_s), scenario.loads, strict=True))
     total = sum(rate for rate, _ in rates)
     workload = Workload(
@@ -199,9 +201,17 @@ def _estimated_nodes(scenario: Scenario, at_s: float) -> int:
         partitions=scenario.partitions,
         batch_bytes=total / sum(rate / load.batch_bytes for rate, load in rates),
     )
-    machine, wal = replace(scenario.machine, memory_gib=None), parse_wal_class("object", WAL_URLS["object"])
+    topics, by_wal = {topic.name: topic for topic in scenario.topics}, dict.fromkeys(scenario.wals, 0.0)
+    for rate, load in rates:
+        partitions = sum(topics[name].partitions for name in load.topics)
+        for name in load.topics:
+            by_wal[topics[name].wal] += rate * topics[name].partitions / partitions
+    wal = max(scenario.topics, key=lambda topic: by_wal[topic.wal]).wal_class
+    machine, is_shared = replace(scenario.machine, memory_gib=None), scenario.file_system is not None
     processes = Processes(gateways=scenario.gateways, leaders=scenario.leaders)
-    layout = smallest_layout(workload, machine, scenario.region, wal, processes, MEDIAN)
+    layout = smallest_layout(
+        workload, machine, scenario.region, wal, processes, MEDIAN, has_file_system=is_shared, relay=scenario.relay
+    )
     if layout is None or layout.nodes > NODES_MAX:
         raise InvalidError(
             f"A load of {total / MIB:,.0f} MiB/s in batches of {workload.batch_bytes / KIB:.3g} KiB needs more than "

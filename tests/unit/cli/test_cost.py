@@ -76,13 +76,52 @@ def test_the_manual_has_the_table_that_the_command_prints(cli: Any) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("wal", ["object", "file", "zones"])
-def test_the_manual_has_the_prices_of_each_wal_class_and_of_kafka(cli: Any, wal: str) -> None:
+@pytest.mark.parametrize(
+    ("row", "wal"),
+    [
+        ("`object`", "object"),
+        ("`file` on EBS gp3", "file"),
+        ("`zones` on S3 Express", "zones"),
+        ("`file` and relay on FSx for OpenZFS", "file --relay --file-system openzfs"),
+        ("`file` and relay on EFS Provisioned", "file --relay --file-system efs"),
+    ],
+)
+def test_the_manual_has_the_prices_of_each_wal_class_and_of_kafka(cli: Any, row: str, wal: str) -> None:
     page = (Path(__file__).parents[3] / "docs" / "cost.md").read_text(encoding="utf-8")
-    outcomes = [cli("cost", "estimate", "--write", f"{rate}MiB/s", "--wal", wal, "--json") for rate in (3, 30, 300)]
-    for title, system in ((f"| Raylog, `{wal}`", 0), ("| Apache Kafka", -1)):
+    outcomes = [
+        cli("cost", "estimate", "--write", f"{rate}MiB/s", "--wal", *wal.split(), "--json") for rate in (3, 30, 300)
+    ]
+    for title, system in ((f"| Raylog, {row} |", 0), ("| Apache Kafka", -1)):
         cells = " | ".join(f"{json.loads(each.out)['systems'][system]['dollars_month']:,.0f}" for each in outcomes)
         assert any(line.startswith(title) and line.endswith(f"| {cells} |") for line in page.splitlines()), cells
+
+
+@pytest.mark.long
+def test_the_manual_has_the_bills_on_each_file_system(cli: Any) -> None:
+    page = (Path(__file__).parents[3] / "docs" / "cost.md").read_text(encoding="utf-8")
+    arguments = ("cost", "estimate", "--write", "300MiB/s", "--wal", "file", "--relay", "--json", "--file-system")
+    seen = [json.loads(cli(*arguments, key).out)["systems"][0] for key in ("openzfs", "efs", "efs-elastic")]
+    for causes in list(zip(*(system["causes"] for system in seen), strict=True))[:-1]:
+        assert f"| {causes[0]['cause']} | {' | '.join(format(c['dollars_month'], ',.0f') for c in causes)} |" in page
+
+
+@pytest.mark.long
+def test_a_file_system_appears_only_on_request_and_with_its_caveats(cli: Any) -> None:
+    arguments = ("cost", "estimate", "--write", "30MiB/s", "--wal", "file", "--machine", "c6in.xlarge")
+    usual = cli(*arguments, "--json").out
+    assert [word for word in ("relay", "file system", "file_system") if word in usual] == []
+    arguments += ("--relay", "--file-system")
+    on_efs, *others = json.loads(cli(*arguments, "efs", "--json").out)["systems"]
+    assert [other["causes"][2] for other in others] == [
+        {"cause": "file system", "dollars_month": 0, "basis": "none"}
+    ] * 3
+    assert any("free from all 3 zones" in each for each in on_efs["assumptions"])
+    notes = cli(*arguments, "openzfs").err
+    assert "1 x FSx for OpenZFS Multi-AZ, 160 MB/s" in notes
+    assert "free from all 3 zones" in notes
+    assert f"(--file-system efs), Raylog's total is ${on_efs['dollars_month']:,.0f}." in notes
+    assert "Warning" not in notes
+    assert "Warning: EFS Elastic charges $0.06" in cli(*arguments, "efs-elastic").err
 
 
 @pytest.mark.long
@@ -122,6 +161,10 @@ def test_the_guide_to_long_retention_has_the_table_that_the_command_prints(cli: 
         (["--write", "1MiB/s", "--cold-after", "1d", "--cold-reads", "nan"], "--cold-reads is nan"),
         (["--write", "1MiB/s", "--machine", "abacus"], "There is no price for 'abacus'"),
         (["--write", "1MiB/s", "--gateways", "999"], "No cluster with this --gateways or --leaders value can handle"),
+        (["--write", "1MiB/s", "--relay"], "add --file-system"),
+        (["--write", "1MiB/s", "--file-system", "efs"], "add --wal file, --relay or both"),
+        (["--write", "1MiB/s", "--relay", "--file-system", ""], "'' in aws us-east-1, only for openzfs, efs"),
+        (["--write", "1MiB/s", "--relay", "--file-system", "efs", "--provider", "gcp"], "in gcp us-east1: add it"),
         (["--write", "1MiB/s", "--wal", "tape"], "'tape' is not a WAL: write object, file or zones"),
         (["--write", "1MiB/s", "--wal", "zones", "--region", "eu-west-1"], "in 3 zones, but aws eu-west-1 has it in 2"),
         (["--write", "1MiB/s", "--wal", "object:?speed=1"], "speed"),

@@ -14,7 +14,8 @@ from raylog.costs.needs import Setup, cheapest
 from raylog.costs.prices import load
 from raylog.costs.sizing import TLS_ALLOWANCE
 from raylog.model.capacity import GATEWAY_FIXED_CORES
-from raylog.model.limits import KIB, MIB
+from raylog.model.limits import KIB, MIB, Limits
+from raylog.model.load import weight
 from raylog.storage.wals.wal_class import parse_wal_class
 
 US = load().region("aws", "us-east-1")
@@ -44,6 +45,26 @@ def test_the_autoscaler_runs_the_nodes_that_the_estimate_prices(mib_s, zones):
     for first in (zones, 2 * priced):
         # The estimate also rounds up to equal zones.
         assert 0.96 * priced - zones < autoscaled(mib_s, zones, first) <= 1.04 * priced + (zones == 1)
+
+
+@pytest.mark.parametrize("batch_bytes", [64 * KIB, MIB])
+@pytest.mark.parametrize("relay", [False, True])
+def test_the_autoscaler_keeps_the_nodes_that_are_priced_for_a_file_wal(relay, batch_bytes):
+    """CPU time decides with small batches, and the leaders' bytes in and out with large ones."""
+    asked = Load(peak_mib_s=1000, average_mib_s=1000, fanout=2, retention_s=3600, zones=3, compression=0.2)
+    setup = Setup(batch_bytes=batch_bytes, file_system="openzfs", relay=relay)
+    region = replace(US, machines=(US.machine("c6in.xlarge"),))
+    count = cheapest(asked, region, parse_wal_class("wal", "file:///wal"), setup).need.nodes
+    roles, led_bytes_s = MEDIAN.roles("file"), 1000 * MIB / (count - 1)
+    gateways = TLS_ALLOWANCE * (roles.gateway.cores + roles.gateway.variable_cores(1000 * MIB, batch_bytes) / count / 2)
+    leaders = max(
+        TLS_ALLOWANCE * (roles.leader.cores + roles.leader_cores(led_bytes_s, batch_bytes, 16 / 9)),
+        weight(led_bytes_s, 16 / 9 * led_bytes_s, 3 * led_bytes_s / batch_bytes) / Limits().balance.leader_bytes_max,
+    )
+    nodes = tuple(NodeView(name=str(each), zone=str(each % 3), gateway_use=gateways) for each in range(count))
+    demands = Demand(kind=Kind.GATEWAYS, use=gateways), Demand(kind=Kind.LOAD, use=leaders)
+    needed = need_of(ClusterView(nodes=nodes, demands=demands), SizeGoals(nodes_min=1, nodes_max=1000)).nodes
+    assert 0.96 * count - 3 < needed <= 1.04 * count
 
 
 def test_the_capacity_model_has_the_measured_fixed_cost():

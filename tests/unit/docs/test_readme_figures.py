@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[3]
-CLASSES = ("file", "zones", "object")
+CLASSES = ("`file` on", "`zones`", "`object`")
 
 
 def rows(page, title):
@@ -34,12 +34,14 @@ def test_the_large_cluster_has_the_simulated_latencies():
         results = {(case, name): value for case, name, value in csv.reader(file)}
     expected = [
         " / ".join(f"{float(results[case, f'produce: {share}, ms']):.0f}" for share in ("p50", "p99"))
-        for case in ("priced-file", "priced-zones", "priced")
+        for case in ("priced-file", "priced-zones", "priced", "priced-relay")
     ]
-    assert rows("README.md", "ms (simulated)") == [expected]
+    assert rows("README.md", "ms (simulated") == [expected[:3], expected[3:]]
 
 
 def test_the_other_prices_are_those_of_the_cost_page():
-    assert rows("README.md", "Price on AWS")[1] == [rows("docs/cost.md", f"Raylog, `{wal}`")[0][-1] for wal in CLASSES]
+    assert rows("README.md", "Price on AWS")[1] == [rows("docs/cost.md", f"Raylog, {wal}")[0][-1] for wal in CLASSES]
+    for in_readme, in_manual in ("Price on FSx", "relay on FSx"), ("Price on provisioned EFS", "relay on EFS"):
+        assert rows("README.md", in_readme) == [rows("docs/cost.md", in_manual)[0][-1:]]
     small, _, large = rows("docs/cost.md", "Apache Kafka")[0]
     assert f"${small} and ${large} a month" in (ROOT / "README.md").read_text(encoding="utf-8")

@@ -41,6 +41,25 @@ def test_units_and_short_keys_reach_the_scenario():
     assert [(event.zone, event.label) for event in made.events] == [("c", "kill zone c for 600 s")]
 
 
+def test_a_file_wal_begins_with_the_nodes_for_its_own_work():
+    made = scenario_with("topics.0.wal=file cloud.file_system=efs cloud.relay=true")
+    assert (made.file_system.name, made.relay) == ("EFS Provisioned", True)
+    assert made.nodes > scenario_with("").nodes
+
+
+@pytest.mark.parametrize(
+    ("settings", "sentence"),
+    [
+        ("cloud.relay=true", "unless 'cloud.file_system' names a file system"),
+        ("cloud.relay=/mnt/relay", "'cloud.relay' must be true or false"),
+        ("cloud.file_system=tape", "only for openzfs, efs, efs-elastic"),
+    ],
+)
+def test_a_relay_needs_a_priced_file_system(settings, sentence):
+    with pytest.raises(InvalidError, match=sentence):
+        scenario_with(settings)
+
+
 def test_a_spike_ramps_and_repeats():
     rate = scenario_with("", "office-hours").loads[0].bytes_s
     minutes = (0, 540, 541, 542, 1020, 1021, 1022, 1440 + 541)

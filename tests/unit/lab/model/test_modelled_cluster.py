@@ -14,6 +14,7 @@ from raylog.lab.experiment import Kind
 from raylog.lab.model import cluster
 from raylog.lab.model.clients import ProducerQueue
 from raylog.lab.model.cluster import simulate
+from raylog.lab.model.demand import Demand
 from raylog.lab.model.scenario import Event, Load, Scenario, Shaped, Topic
 from raylog.lab.shapes import Diurnal, Spike, Steady, zipf
 from raylog.model.errors import InvalidError
@@ -47,6 +48,14 @@ def checked(given):
 
 def machine(name):
     return next(one for one in scenario(0).region.machines if one.name == name)
+
+
+def test_each_stream_takes_the_cpu_time_of_its_own_path():
+    topics = Topic(name="t", partitions=1), Topic(name="u", partitions=1, wal="file")
+    demand = Demand(scenario(0, topics=topics, loads=(load(1), load(1, "u"), load(1, "u", batch_bytes=KIB))))
+    paths = (MEDIAN.roles("object"), 64 * KIB), (MEDIAN.roles("file"), 64 * KIB), (MEDIAN.roles("file"), KIB)
+    assert 3 * MIB * demand.gateway_s == pytest.approx([one.gateway.variable_cores(MIB, size) for one, size in paths])
+    assert MIB * demand.leader_s == pytest.approx([one.leader_cores(MIB, size, 2) for one, size in paths])
 
 
 def test_timestamps_reveal_the_load_only_until_the_buffers_are_full():
