@@ -82,7 +82,7 @@ class Coefficients:
 MEDIAN: Final = Coefficients(
     gateway=CpuCost(cores=0.0537, batch_ms=0.473, gb_s=11.9),
     leader=CpuCost(cores=0.0266, batch_ms=0.164, gb_s=2.27),
-    file=BatchTimes(gateway_ms=2.47, leader_ms=2.25),
+    file=BatchTimes(gateway_ms=2.37, leader_ms=1.98),
     node_cores=0.0324,
     compaction_gb_s=6.23,
     puts_per_object=1.03,
@@ -91,7 +91,7 @@ MEDIAN: Final = Coefficients(
 LOW: Final = Coefficients(
     gateway=CpuCost(cores=0.0457, batch_ms=0.332, gb_s=9.79),
     leader=CpuCost(cores=0.0264, batch_ms=0.123, gb_s=0.497),
-    file=BatchTimes(gateway_ms=2.42, leader_ms=1.97),
+    file=BatchTimes(gateway_ms=1.36, leader_ms=1.83),
     node_cores=0.0295,
     compaction_gb_s=5.42,
     puts_per_object=1.01,
@@ -100,7 +100,7 @@ LOW: Final = Coefficients(
 HIGH: Final = Coefficients(
     gateway=CpuCost(cores=0.0543, batch_ms=0.57, gb_s=11.9),
     leader=CpuCost(cores=0.04, batch_ms=0.202, gb_s=2.33),
-    file=BatchTimes(gateway_ms=2.67, leader_ms=3.23),
+    file=BatchTimes(gateway_ms=2.57, leader_ms=2.46),
     node_cores=0.036,
     compaction_gb_s=12.8,
     puts_per_object=1.06,
