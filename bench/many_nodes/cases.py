@@ -33,17 +33,17 @@ _BACKLOG: Final = replace(
     Setup.of_size(96), leaders=1, mib_s=50, partitions=600, batch_bytes=32 * KIB, produce_path="bucket", seconds=26
 )
 """Only one of the leaders runs. Its batches always go through the bucket, as they would with the others' load."""
-_PRICED_FILE: Final = replace(PRICED, wal="file", nodes=9, leaders=8, leaders_per_node=1, gateways_per_node=2)
-_RELAY: Final = replace(_PRICED_FILE, file_system="fsx", nodes=21, leaders=20, scale=8, warm_up_s=7, seconds=3)
-_SMALL_RELAY: Final = replace(_RELAY, nodes=3, leaders=2, mib_s=30, partitions=100)
-"""Each leader has the same load as in the large cluster."""
+_PRICED_FILE: Final = replace(PRICED, wal="file", nodes=48, leaders=47, leaders_per_node=1, gateways_per_node=1)
+_PRICED_ZONES: Final = replace(PRICED, wal="zones", nodes=24, leaders=23, leaders_per_node=1, gateways_per_node=2)
+_RELAY: Final = replace(_PRICED_FILE, file_system="fsx", scale=8, warm_up_s=7, seconds=3)
+_SMALL_RELAY: Final = replace(_RELAY, nodes=3, leaders=2, gateways_per_node=2, mib_s=30, partitions=100)
 
 CASES: Final = {
     **{f"{nodes}-nodes": Case(Setup.of_size(nodes)) for nodes in (6, 12, 24, 48)},
     "priced": Case(PRICED),
     **{f"priced-{ms}ms": Case(replace(PRICED, interval_ms=ms, warm_up_s=6, seconds=20)) for ms in (100, 50)},
     "priced-file": Case(replace(_PRICED_FILE, warm_up_s=10, seconds=4), wal_load),
-    "priced-zones": Case(replace(PRICED, wal="zones", warm_up_s=3, seconds=4), wal_load),
+    "priced-zones": Case(replace(_PRICED_ZONES, warm_up_s=6, seconds=4), wal_load),
     "priced-relay": Case(_RELAY, relayed_load),
     **{f"priced-relay-seed-{seed}": Case(replace(_RELAY, seed=seed), relayed_load) for seed in (2, 3)},
     "priced-relay-efs": Case(replace(_RELAY, file_system="efs"), relayed_load),
