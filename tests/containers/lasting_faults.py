@@ -193,6 +193,12 @@ def one_disk_hangs_without_the_bucket(cluster):
     the_bucket_is_unavailable(cluster)
 
 
+@lasts("stall", shape={"wal_classes": ("file",), "is_wal_shared": True, "is_wal_remote": True}, alert=None)
+def the_file_server_is_silent(cluster):
+    for disk in cluster.disks.values():
+        disk.stall(_FOR_EVER_S)
+
+
 @lasts("disturb_a_request _stall_produce_path arm")
 def one_gateways_writes_hang(cluster):
     _disturb(cluster, "call gateway leader 0", Fault(delay_s=_FOR_EVER_S), "gateway-1")

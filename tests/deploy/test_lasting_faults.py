@@ -23,7 +23,7 @@ _NOT_FAULTS = """
     replace_leader restore_power roles_class start stop validate wait_until
     disarm of remaining_s
     call call_between create delay_s enter exists leave names offload open read_fence read_owner remove set_aside
-    write_fence write_owner
+    close is_postponed is_remote write_fence write_owner
     bind connect drop is_delayed is_silent listen listen_unix note_write
     late_s_max timeout_s
 """

@@ -29,10 +29,11 @@ class WalEntry:
         parts: tuple[Buffer, ...],
         size_bytes: int,
         is_take_over: bool = False,
+        epoch: LogEpoch | None = None,
     ) -> None:
         self.lsn = lsn
         self.partition = partition
         self.parts = parts
         self.size_bytes = size_bytes
         self.is_take_over = is_take_over
-        self.epoch = None
+        self.epoch = epoch
