@@ -23,6 +23,8 @@ from raylog.protocol.relay.files import RING_SUFFIX
 _THREADS_MAX: Final = 24
 _BLOCK_BYTES: Final = 4096
 _KEPT_BUFFER_BYTES: Final = 2 << 20
+_RINGS: Final = f"*{'[0-9a-f]' * 16}{RING_SUFFIX}"
+"""Matches the random part of a name too, because other programs may share the folder."""
 
 _T = TypeVar("_T")
 
@@ -73,7 +75,7 @@ class FolderFiles:
     block_bytes = _BLOCK_BYTES
 
     def __init__(self, folder: Path) -> None:
-        self._folder = folder
+        self._folder = Path(os.path.normpath(folder))  # as when a file is opened, so that all calls agree on `..`
         self._run = _Threads()
         self._local = threading.local()
         self._open: dict[tuple[str, int], OpenFile] = {}
@@ -162,7 +164,7 @@ class FolderFiles:
 
     def _remove_abandoned(self, own_name: str, age_s: float) -> None:
         before_s = (self._folder / own_name).stat().st_mtime - age_s
-        for path in self._folder.glob(f"*{RING_SUFFIX}"):
+        for path in self._folder.glob(_RINGS):
             with suppress(OSError):  # another process may be removing it
                 if path.stat().st_mtime < before_s:
                     path.unlink()

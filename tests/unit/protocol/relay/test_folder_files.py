@@ -88,12 +88,26 @@ async def test_batches_are_read_from_the_wal(tmp_path, is_recycled, way):
 
 
 async def test_only_abandoned_rings_are_removed(tmp_path):
-    for name, used_s in {"own.ring": 2000, "live.ring": 1500, "old.ring": 1000, "other": 1000}.items():
+    async with connected(tmp_path, tmp_path) as (end, _):
+        old = end.relay.ring.name
+    kept = {"own.ring": 2000, f"live-{old}": 1500, "other": 1000, "object.ring": 1000}
+    for name, used_s in (kept | {old: 1000, f"probe-{'0a' * 16}.ring": 1000}).items():
         (tmp_path / name).touch()
         os.utime(tmp_path / name, (used_s, used_s))
+    before = set(os.listdir(tmp_path))
     with closing(FolderFiles(tmp_path)) as files:
         await files.remove_abandoned("own.ring", 900)
-    assert sorted(os.listdir(tmp_path)) == ["live.ring", "other", "own.ring"]
+    assert before - set(os.listdir(tmp_path)) == {old, f"probe-{'0a' * 16}.ring"}
+
+
+async def test_a_path_through_a_links_parent_leaks_no_ring(tmp_path):
+    (tmp_path / "far" / "target").mkdir(parents=True)
+    (tmp_path / "link").symlink_to(tmp_path / "far" / "target")
+    with closing(FolderFiles(tmp_path / "link" / "..")) as files:
+        await files.create("own.ring", 4096)
+        await files.touch("own.ring")
+        await files.remove("own.ring")
+    assert list(tmp_path.rglob("*.ring")) == []
 
 
 async def test_a_failed_file_is_not_closed_on_the_event_loop(tmp_path, monkeypatch):
