@@ -113,6 +113,9 @@ def simulate(
         except KeyboardInterrupt:
             note("The simulation was interrupted, so no report was written.")
             raise
+    for assumption in result.notes:
+        if assumption not in simulation.notes:
+            note(assumption)
     result.save(target)
     if json:
         print_json(result.to_json())

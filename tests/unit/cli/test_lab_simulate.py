@@ -112,3 +112,15 @@ def test_a_mistake_is_refused_before_the_simulation_begins(arguments, sentence, 
     assert run(["lab", "simulate", *arguments.split()]) == EXIT_FAILED
     [line] = capsys.readouterr().err.splitlines()
     assert sentence in line
+
+
+@pytest.mark.long
+def test_a_file_systems_size_and_warnings_are_printed(tmp_path, capsys):
+    (tmp_path / "files.yaml").write_text(
+        "{seconds: 30, cloud: {file_system: efs-elastic, relay: true}, topics: [{name: a, partitions: 6, wal: file}], "
+        "load: [{topic: a, rate: 3MiB/s}]}"
+    )
+    assert run(["lab", "simulate", str(tmp_path / "files.yaml"), "--report", str(tmp_path / "report.json")]) == 0
+    notes = " ".join(capsys.readouterr().err.split())
+    for words in ("1 x EFS Elastic", "free from all 3 zones", "for each GiB written", "to boot"):
+        assert notes.count(words) == 1
