@@ -31,6 +31,8 @@ class Provisioned:
     mb_s: float
     gib: float
     iops: float
+    writes_hz: float
+    """What each receives at the peak."""
 
     @property
     def dollars(self) -> float:
@@ -54,6 +56,11 @@ class Provisioned:
                 f"Warning: {self.prices.name} charges ${self.prices.written_gib:g} for each GiB written: for a steady "
                 "load, choose a file system with provisioned throughput."
             )
+        if self.writes_hz > self.prices.writes_hz_max:
+            yield (
+                f"Warning: the load needs up to {self.writes_hz:,.0f} writes a second, but {self.prices.name} allows "
+                f"{self.prices.writes_hz_max:,.0f}: use larger batches, or another file system."
+            )
         if self.count > 1:
             yield (
                 f"Warning: the load needs {self.count} file systems, but a relay or a WAL class uses only one: split "
@@ -75,4 +82,5 @@ def provision(prices: FileSystem, peak: FileUse) -> Provisioned:
         mb_s=min((tier for tier in prices.tiers_mb_s if tier >= mb_s / count), default=math.ceil(mb_s / count)),
         gib=gib,
         iops=max(iops, prices.iops_min, gib * prices.iops_per_gib),
+        writes_hz=peak.writes_hz / count,
     )

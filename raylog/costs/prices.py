@@ -70,6 +70,7 @@ class FileSystem:
     tiers_mb_s: tuple[float, ...]
     """Empty if any throughput can be provisioned."""
     mb_s_max: float
+    writes_hz_max: float
     disk_writes: float
     write_weight: float
     read_weight: float
@@ -315,6 +316,7 @@ def _file_system(key: str, table: _Table) -> FileSystem:
         mb_s_month=table.number_or("mb_s_month", 0.0),
         tiers_mb_s=tiers,
         mb_s_max=mb_s_max,
+        writes_hz_max=table.number_or("writes_hz_max", math.inf),
         disk_writes=table.number_or("disk_writes", 1.0),
         write_weight=table.number_or("write_weight", 1.0),
         read_weight=table.number_or("read_weight", 1.0),

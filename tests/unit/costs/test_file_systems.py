@@ -89,6 +89,15 @@ def test_provisioned_throughput_is_billed_for_the_peak_and_elastic_throughput_on
     assert for_files(elastic) == pytest.approx(for_bytes + 0.3 * gib)
 
 
+@pytest.mark.parametrize(
+    ("key", "batch_kib", "warns"),
+    [("efs", 64, False), ("efs", 16, True), ("efs-elastic", 16, False), ("efs-elastic", 8, True)],
+)
+def test_more_writes_than_the_file_system_allows_get_a_warning(key, batch_kib, warns):
+    warnings = priced(file_system=key, batch_bytes=batch_kib * KIB).need.warnings
+    assert any("writes a second" in warning for warning in warnings) == warns
+
+
 def test_a_shared_wal_needs_network_bandwidth_instead_of_volumes():
     def nodes(network_mib_s, file_system):
         machine = Machine(name="large", cpus=256, network_mib_s=network_mib_s, hour=1)
