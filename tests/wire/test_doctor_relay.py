@@ -1,6 +1,7 @@
 """``raylog doctor`` measures the relay's folder from each zone, names its faults, and prices only the sockets."""
 
 import json
+import shutil
 import threading
 from collections import Counter
 
@@ -11,7 +12,8 @@ from raylog.doctor.checks import relay as relay_checks
 from raylog.gateway.leaders import relay_probe
 from raylog.model.limits import BalanceLimits, Limits
 from raylog.protocol.relay.folder_files import FolderFiles
-from tests.harness.zone_clients import zone_clients
+from tests.harness.log_reader import whole_log
+from tests.harness.zone_clients import PARTITIONS, TOPIC, zone_clients
 
 pytestmark = pytest.mark.long
 
@@ -61,6 +63,24 @@ def test_the_node_without_the_shared_folder_is_named(start, doctor, folder, opti
     report = json.loads(doctor(start("shared", folder, "shared"), "--json", *options))
     (finding,), (node,) = report["findings"], (node for node in report["relay"] if node["zone"] == "b")
     assert what in finding["what"] and finding["evidence"].startswith(f"'{node['address']}'")
+
+
+def test_the_advice_keeps_a_wal_that_began_without_the_mount(make_cluster, doctor, tmp_path):
+    mount, shared = tmp_path / "mount", tmp_path / "shared"
+    mount.mkdir()
+    shared.mkdir()
+    options = {"zones": ("a", "b"), "relay": [mount, shared], "store_url": f"file://{tmp_path}/bucket"}
+    options |= {"wal": {"file": f"file://{mount}?capacity=1GiB&segment=16MiB"}, "leaders_per_class": 1}
+    cluster = make_cluster(**options)
+    with zone_clients(cluster) as clients:
+        (finding,) = json.loads(doctor(cluster, "--probe", "--json"))["findings"]
+    assert "leader-* folders, first stop Raylog, and copy them" in finding["advice"]
+    cluster.stop()
+    for folder in mount.rename(tmp_path / "hidden").glob("leader-*"):
+        shutil.copytree(folder, shared / folder.name)
+    mount.symlink_to(shared)
+    found = whole_log(make_cluster(**options).bootstrap, TOPIC, range(PARTITIONS))
+    assert sorted(message.value() for message in found) == sorted(value for log in clients.logs for _, value in log)
 
 
 def test_the_probe_ends_on_a_silent_server(start, doctor, monkeypatch):

@@ -13,7 +13,10 @@ from raylog.model.relay_reports import RelayProblem
 
 _SLOW_S: Final = 0.1
 """The median duration to report. The relay never waits for more than twice as long."""
-_MOUNT: Final = "Mount the same file system at the same path on every node, and create the relay's folder in it."
+_MOUNT: Final = (
+    "Mount the same file system at the same path on every node, and create the relay's folder in it. If the mount "
+    "would hide a WAL's leader-* folders, first stop Raylog, and copy them to the file system."
+)
 _ENLARGE: Final = "Compare the file system's load with its provisioned throughput and IOPS, and raise them."
 _PROBLEMS: Final[dict[str, tuple[str, str]]] = {
     RelayProblem.OFF: (
@@ -21,7 +24,7 @@ _PROBLEMS: Final[dict[str, tuple[str, str]]] = {
         "A change of the setting reaches a node when you replace it, or run 'raylog drain NODE' and then 'raylog drain "
         "NODE --undo'.",
     ),
-    RelayProblem.MISSING: ("The relay's folder is missing", f"{_MOUNT} Raylog needs no restart."),
+    RelayProblem.MISSING: ("The relay's folder is missing", f"{_MOUNT} Otherwise, Raylog needs no restart."),
     RelayProblem.SILENT: (
         "The relay's file server does not respond",
         "A server's failover takes about a minute. If it lasts longer, check the server, its routes and its firewall.",
