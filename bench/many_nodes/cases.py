@@ -42,7 +42,7 @@ CASES: Final = {
     **{f"{nodes}-nodes": Case(Setup.of_size(nodes)) for nodes in (6, 12, 24, 48)},
     "priced": Case(PRICED),
     **{f"priced-{ms}ms": Case(replace(PRICED, interval_ms=ms, warm_up_s=6, seconds=20)) for ms in (100, 50)},
-    "priced-file": Case(replace(_PRICED_FILE, warm_up_s=10, seconds=4), wal_load),
+    "priced-file": Case(replace(_PRICED_FILE, warm_up_s=45, seconds=4), wal_load),
     "priced-zones": Case(replace(_PRICED_ZONES, warm_up_s=6, seconds=4), wal_load),
     "priced-relay": Case(_RELAY, relayed_load),
     **{f"priced-relay-seed-{seed}": Case(replace(_RELAY, seed=seed), relayed_load) for seed in (2, 3)},
