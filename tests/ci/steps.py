@@ -26,7 +26,7 @@ _SEED = "{seed}"
 _NEW_SEEDS = 32
 """Continuous integration always runs this many unscripted seeds."""
 _DIRECTED_SEEDS = 220
-"""About three for each scenario and script."""
+"""About two for each scenario and script."""
 _DIRECTED_SEEDS_PER_STEP = 20
 _SPARE_SEEDS = 50
 """The seeds that each process may search beyond the few that each mutation has of its own."""
@@ -62,6 +62,7 @@ _SECONDS = {
     "chaos/zones-object": 300,
     "test-cluster": 45,
     "test-cluster/lab": 220,
+    "test-cluster/new_settings": 150,
     "test-cluster/nodes": 240,
     "test-cluster/scaling": 390,
     "test-cluster/schema_registry": 120,
