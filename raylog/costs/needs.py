@@ -196,6 +196,8 @@ def _node_assumptions(peak: Workload, layout: Layout, machine: Machine, region: 
             "One node is the Ray head. It serves clients, but runs no leader processes. With --leaders, it must "
             "advertise no CPUs to Ray for that."
         )
+    if layout.wal.kind != "object":
+        yield "Each batch is assumed to cause its own fetches and commit, which overstates the nodes for small batches."
     if layout.has_wal_volumes:
         yield "A WAL volume is in one zone. If that zone fails, unflushed records are unavailable until it recovers."
     if layout.wal.kind == "zones":
