@@ -72,7 +72,7 @@ class Channel:
     def __init__(self, outcome):
         self.outcome = outcome
         self.budget = Budget(1)
-        self.is_open = True
+        self.may_hold_requests = False
 
     def new_chain(self):
         return Chain(1)
