@@ -39,5 +39,11 @@ class Change(NamedTuple):
     """Maps the beginning of ``file::name[parameters]`` to a regular expression that those tests' errors must match."""
 
 
-CHANGES: tuple[Change, ...] = ()
+_PRICES = "tests/unit/cli/test_cost.py::test_the_manual_has_the_prices_of_each_wal_class_and_of_kafka"
+CHANGES: tuple[Change, ...] = (
+    Change(
+        "A corrected result: the estimate gave file and zones WALs the CPU time of an object WAL, and no tail reads.",
+        {f"{_PRICES}[{wal}]": r"[\d,]+ \| [\d,]+ \| [\d,]+" for wal in ("file", "zones")},
+    ),
+)
 """Empty this list when you add a release. A listed test that passes, fails differently or is missing is an error."""
