@@ -39,7 +39,7 @@ class Change(NamedTuple):
     """Maps the beginning of ``file::name[parameters]`` to a regular expression that those tests' errors must match."""
 
 
-_PRICES = "tests/unit/cli/test_cost.py::test_the_manual_has_the_prices_of_each_wal_class_and_of_kafka"
+_PRICES = "test_cost.py::test_the_manual_has_the_prices_of_each_wal_class_and_of_kafka"
 CHANGES: tuple[Change, ...] = (
     Change(
         "A corrected result: the estimate gave file and zones WALs the CPU time of an object WAL, and no tail reads.",
