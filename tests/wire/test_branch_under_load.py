@@ -10,6 +10,7 @@ from dataclasses import replace
 from random import Random
 
 import pytest
+from confluent_kafka import Producer
 
 from raylog.backup.copy import copy_and_check
 from raylog.branches.create import create_branch
@@ -222,6 +223,9 @@ def test_both_clusters_have_all_that_they_must_and_the_branch_nothing_later(make
 
         branch = make_cluster(tmp_path / "other", store_url=url, wal={wal: "object:"}, **options)
         place = Place(branch.bootstrap)
+        if take is copy_off:  # unlike a branch, a copy keeps an open transaction until its producer restarts
+            settings = {"bootstrap.servers": branch.bootstrap, "transactional.id": "raylog-lab-load-1-producer-0"}
+            Producer(settings).init_transactions(_PATIENCE_S)
         read_all(place, at_once, PARTS, _PATIENCE_S)
         with Collector(url), loaded(place, second, "-again"):
             pass

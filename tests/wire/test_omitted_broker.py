@@ -26,7 +26,7 @@ def write_behind_metadata(folder, *, expects_resend=False):
     Return the first partition's values, and the batches that librdkafka has abandoned.
     """
     abandoned, held, responses, is_written = [], [], [], asyncio.Event()
-    log = ResendLog(lambda *batch: abandoned.append(batch))
+    log = ResendLog(lambda batch: abandoned.append((batch.records, batch.labels)))
     asked_for, settle = metadata._asked_for, ProduceSender._settle
 
     async def hold_metadata(context, *arguments, **options):
