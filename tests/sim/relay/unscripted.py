@@ -21,6 +21,8 @@ from tests.sim.relay.file_system import FileFault
 from tests.sim.shape import Shape
 
 _PROBED = Part("relay-probe", 0)
+_PROBED_CONFIG = {"raylog.produce.path": "leader", "compression.type": "producer"}
+"""A run may have changed the default codec, which would make the probe too small for the relay."""
 _RECOVERY_S_MAX = 30.0
 _FAULTS = (*FileFault, FileFault.STALE, FileFault.DAMAGED, FileFault.SLOW)
 """Those that leave the files in use are more likely."""
@@ -70,7 +72,7 @@ async def expect_relay(cluster: SimCluster, world: World, client: Client) -> Non
     before, lacks = _relayed_bytes(cluster), ["the topic is missing"]
     try:
         async with asyncio.timeout(_RECOVERY_S_MAX):
-            await kafka.ensure_topic(client, _PROBED.topic, 1, {"raylog.wal": wal, "raylog.produce.path": "leader"})
+            await kafka.ensure_topic(client, _PROBED.topic, 1, {"raylog.wal": wal, **_PROBED_CONFIG})
             while True:
                 for node in cluster.shape.nodes:
                     with suppress(Gone, OSError):
