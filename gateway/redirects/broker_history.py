@@ -35,8 +35,9 @@ class _Move(NamedTuple):
 class BrokerHistory:
     def __init__(self, first: RouteIndex, zone: str | None, now_s: float) -> None:
         self._audiences: list[Audience] = list(product({None: 0, zone: 0}, (False, True)))
-        self._unknown: tuple[float, Collection[str]] = now_s, first.table.topics if first.other_brokers else ()
-        """Until this time, the partitions of these topics may have had any broker."""
+        self._unknown = Change(now_s, None)
+        self._unknown_topics: Collection[str] = first.table.topics if first.other_brokers else ()
+        """Until that change, the partitions of these topics may have had any broker."""
         self._layouts: deque[tuple[float, RouteIndex, RouteIndex]] = deque()
         """The tables before and after each change that may affect any partition."""
         self._moves: OrderedDict[TopicAndIndex, list[_Move]] = OrderedDict()
@@ -51,15 +52,15 @@ class BrokerHistory:
             self._layouts.append((now_s, old, new))
             if len(self._layouts) > _KEPT_MAX:
                 at_s, before, _ = self._layouts.popleft()
-                self._unknown = at_s, before.table.topics
+                self._unknown, self._unknown_topics = Change(at_s, None, before.table.version), before.table.topics
             return
         for name, numbers in changed.items():
             for number in numbers if name in old.table.topics else ():
                 self._add_move(old, new, (name, number), now_s)
 
     def forget_before(self, since_s: float) -> None:
-        if self._unknown[0] < since_s:
-            self._unknown = since_s, ()
+        if self._unknown.at_s < since_s:
+            self._unknown_topics = ()
         while self._layouts and self._layouts[0][0] < since_s:
             self._layouts.popleft()
         while self._moves and next(iter(self._moves.values()))[-1][0] < since_s:
@@ -71,8 +72,8 @@ class BrokerHistory:
         for at_s, old, new in self._layouts:
             if (previous := _replaced_broker(old, new, partition, audience)) is not None:
                 found.append(Change(at_s, previous, old.table.version))
-        if partition[0] in self._unknown[1]:
-            found.append(Change(self._unknown[0], None))
+        if partition[0] in self._unknown_topics:
+            found.append(self._unknown)
         return [change for change in found if change.at_s >= since_s]
 
     def _add_move(self, old: RouteIndex, new: RouteIndex, partition: TopicAndIndex, now_s: float) -> None:

@@ -33,7 +33,8 @@ class Hold:
     ends_s: float
     """A time well before that request's timeout."""
     is_stray: bool
-    has_moved_once: bool
+    earlier_move: int
+    followed: int = 0
     advertised: int = 0
     wait: Wait | None = None
 
@@ -58,7 +59,7 @@ class Sample:
     """Returns the request of a partition's oldest batch that is not held and has no outcome, or infinity."""
     needs_hold: Callable[[TopicAndIndex], bool]
     """Returns whether nothing but a hold keeps a partition's order. Other holds only spare their producer a retry."""
-    has_moved_once: Callable[[TopicAndIndex], bool]
+    earlier_move: Callable[[TopicAndIndex], int]
     """A partition may have moved again since its hold started."""
     may_cut: bool
     has_controller: bool
@@ -164,8 +165,12 @@ class SwitchOrder:
 
 
 def _is_order_known(hold: Hold, wait: Wait, sample: Sample) -> bool:
-    has_moved_once = hold.has_moved_once and wait.has_moved_once and sample.has_moved_once(hold.partition)
-    return has_moved_once and hold.is_stray != wait.is_stray
+    """Stray batches come first if the client had only one move left to follow."""
+    if hold.is_stray == wait.is_stray or sample.earlier_move(hold.partition) != hold.earlier_move:
+        return False
+    stray: Hold | Wait = hold if hold.is_stray else wait
+    is_earlier = stray.advertised < max(hold.advertised, wait.advertised)
+    return is_earlier and max(hold.earlier_move, wait.earlier_move) < stray.followed
 
 
 class GatewayOrder:
@@ -251,11 +256,11 @@ class GatewayOrder:
                 order.suspect_s, self.active[order] = now_s, None
 
     def _add_waits(self, order: SwitchOrder, zone_of: Callable[[SwitchOrder], str | None]) -> None:
-        groups: dict[tuple[bool, bool, int], list[Hold]] = {}
+        groups: dict[tuple[bool, int, int, int], list[Hold]] = {}
         for hold in order.holds:
             if hold.wait is None:
-                groups.setdefault((hold.is_stray, hold.has_moved_once, hold.advertised), []).append(hold)
-        for (is_stray, has_moved_once, advertised), holds in groups.items():
+                groups.setdefault((hold.is_stray, hold.earlier_move, hold.followed, hold.advertised), []).append(hold)
+        for (is_stray, earlier_move, followed, advertised), holds in groups.items():
             self._number += 1
             wait = Wait(
                 wait_id=(self._name, self._number),
@@ -264,7 +269,8 @@ class GatewayOrder:
                 address=self._address,
                 zone=zone_of(order),
                 is_stray=is_stray,
-                has_moved_once=has_moved_once,
+                earlier_move=earlier_move,
+                followed=followed,
                 advertised=advertised,
             )
             for hold in holds:

@@ -15,7 +15,7 @@ from raylog.gateway.redirects.placement import Placement
 from raylog.gateway.redirects.producers import ProducerTracker
 from raylog.gateway.redirects.quiet_close import Closable, QuietClose
 from raylog.gateway.redirects.switches import Switches
-from raylog.model.broker_switches import ClientKey, TopicAndIndex, Wait
+from raylog.model.broker_switches import UNKNOWN_VERSION, ClientKey, TopicAndIndex, Wait
 
 _TIMEOUT_S_MAX: Final = 30.0
 """A longer request timeout counts as this, because a client also has timeouts that it does not send."""
@@ -25,8 +25,6 @@ _BACKLOG_TIMEOUT_S: Final = 65.0
 _STALLED_S_MAX: Final = 60.0
 """A connection that has been inactive for this long counts as read. Its client has given it up."""
 _BACKLOGS_MAX: Final = 100
-_FUTURE: Final = 1 << 62
-"""Stands for a routing version that the client has, and this gateway does not have yet."""
 _STRAY_S: Final = 10.0
 """Below ``CUTS_SINCE``, for how long a client is reported after its last stray batch."""
 
@@ -64,6 +62,8 @@ class OrderedConnection:
         self.fits_full_batches = True
         """Whether its topics accept the batches in which a backlog returns. If not, a cut is only a last resort."""
         self.obeys_throttle = False
+        self.read_version = 0
+        """All requests that were sent before this routing version had settled have been read."""
         self._placement, self._switches, self._metrics = shared.placement, shared.switches, shared.metrics
         self._connection = connection
         self._closing = closing
@@ -89,10 +89,13 @@ class OrderedConnection:
 
     def cut_if_overloaded(self, now_s: float) -> None:
         connection = self._connection
-        if self.sender is None or not (self._may_cut() and self.fits_full_batches) or self._closing.is_started:
+        if self.sender is None or not self._may_cut() or self._closing.is_started:
             return
-        is_behind = connection.is_reading and now_s - self.sender.last_request_s < 1 and connection.has_unread
-        unread_bytes = connection.unread_bytes if is_behind else None
+        is_active = connection.is_reading and now_s - self.sender.last_request_s < 1
+        is_behind = is_active and connection.has_unread
+        if is_active and not is_behind and self.read_version != self._placement.routes.table.version:
+            self.read_version = self._placement.settled_version()
+        unread_bytes = connection.unread_bytes if is_behind and self.fits_full_batches else None
         is_due = self.overload.is_due(now_s, connection.request_bytes, self.sender.last_request, unread_bytes)
         if self.overload.is_lagging and self._switches.check_contact(now_s) and is_due:
             self._switches.cut(self._order)
@@ -107,7 +110,7 @@ class OrderedConnection:
 
     # For the tracker
 
-    def hold(self, name: str, batch: Batch, now_s: float) -> None:
+    def hold(self, name: str, batch: Batch, now_s: float, followed: int) -> None:
         """Hold a partition if its broker has changed, or if its client knows of a change before this gateway does."""
         assert self.sender is not None
         partition, audience = (name, batch.index), (self.zone(), self._is_pinned)
@@ -115,14 +118,16 @@ class OrderedConnection:
         if self._switches.is_enabled and (changes or is_stray):
             version = self._backlogs[0][1] if self.is_request_outdated() else self._placement.routes.table.version
             is_ahead = is_stray and not self._placement.was_advertised(partition, audience, -inf)
-            advertised = _FUTURE if is_ahead else self._placement.last_advertised(changes, version, is_stray=is_stray)
+            known = self._placement.last_advertised(changes, version, is_stray=is_stray)
+            advertised = UNKNOWN_VERSION if is_ahead else known
             hold = Hold(
                 partition=partition,
                 request=self.sender.last_request,
                 started_s=now_s,
                 ends_s=now_s + _HELD_SHARE_MAX * min(batch.delivery.timeout_ms / 1000, _TIMEOUT_S_MAX),
                 is_stray=is_stray and not is_ahead,
-                has_moved_once=self._has_moved_once(partition),
+                earlier_move=self._earlier_move(partition),
+                followed=followed,
                 advertised=advertised if self._switches.has_cuts else 0,
             )
             self._held[hold] = batch.partition_key()
@@ -182,7 +187,7 @@ class OrderedConnection:
             last_request=0 if self.sender is None else self.sender.last_request,
             oldest_request=self._oldest,
             needs_hold=lambda one: is_strict and bool(self._placement.changes(one, (self.zone(), self._is_pinned))),
-            has_moved_once=self._has_moved_once,
+            earlier_move=self._earlier_move,
             may_cut=self._may_cut(),
             has_controller=has_controller,
         )
@@ -225,11 +230,15 @@ class OrderedConnection:
     def _is_stray(self, partition: TopicAndIndex) -> bool:
         return self._placement.other_broker(*partition, self.zone(), is_pinned=self._is_pinned) is not None
 
-    def _has_moved_once(self, partition: TopicAndIndex) -> bool:
-        changes = self._placement.changes(partition, (self.zone(), self._is_pinned))
+    def _earlier_move(self, partition: TopicAndIndex) -> int:
+        changes = sorted(
+            self._placement.changes(partition, (self.zone(), self._is_pinned)), key=lambda one: one.version
+        )
+        if not changes or (self._is_stray(partition) and changes[-1].previous is None):
+            return UNKNOWN_VERSION
         if not self._is_stray(partition):  # the previous broker vouches for the time before this gateway's history
-            return len([one for one in changes if one.previous is not None]) <= 1 <= len(changes)
-        return len(changes) == 1 and changes[0].previous is not None
+            changes = [one for one in changes if one.previous is not None]
+        return changes[-2].version if len(changes) > 1 else -1
 
     def _was_here(self, partition: TopicAndIndex) -> bool:
         """Return whether the client has sent a stray partition here, or may have metadata that says so."""

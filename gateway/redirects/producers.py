@@ -16,7 +16,9 @@ _PINNED_REDIRECTS_MAX: Final = 4
 
 
 class OrderKeeper(Protocol):
-    def hold(self, name: str, batch: Batch, now_s: float) -> None: ...
+    read_version: int
+
+    def hold(self, name: str, batch: Batch, now_s: float, followed: int) -> None: ...
 
     def note_routing_change(self, previous_version: int) -> None: ...
 
@@ -28,12 +30,14 @@ class OrderKeeper(Protocol):
 
 
 class _Partition:
-    __slots__ = ("backoff", "has_left", "is_expected", "key", "redirects", "was_drained", "written_s")
+    __slots__ = ("backoff", "followed", "has_left", "is_expected", "key", "redirects", "was_drained", "written_s")
 
     def __init__(self, key: Hashable) -> None:
         self.key = key
         self.written_s = 0.0
         self.redirects = 0
+        self.followed = 0
+        """The ``read_version`` of the last batch that was not stray."""
         self.is_expected = True
         """Whether the next batch may follow batches that the producer has sent to another gateway."""
         self.was_drained = False
@@ -84,7 +88,9 @@ class ProducerTracker:
         if partition.is_expected and order is not None:
             partition.is_expected = order.is_request_outdated()
             if not is_first:
-                order.hold(name, batch, now_s)
+                order.hold(name, batch, now_s, partition.followed)
+        if partition.backoff is None and order is not None:
+            partition.followed = order.read_version
         if partition.backoff is None or not self._placement.is_recent(now_s):
             return None
         if order is not None:

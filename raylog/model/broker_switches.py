@@ -8,6 +8,8 @@ ClientKey = tuple[str, str]
 TopicAndIndex = tuple[str, int]
 WaitId = tuple[str, int]
 """The name of the waiting gateway, and a number that it never reuses."""
+UNKNOWN_VERSION: Final = 1 << 62
+"""Stands for a routing version that may be later than all that a gateway has."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -23,8 +25,10 @@ class Wait:
     """The zone within which the client chooses its brokers, if any."""
     is_stray: bool = False
     """Whether the partitions have left that broker. A client that is ahead of its gateway does not count."""
-    has_moved_once: bool = False
-    """Whether their broker has changed exactly once, so that stray batches precede the others."""
+    earlier_move: int = UNKNOWN_VERSION
+    """The routing version before their second-last change of broker, or -1 if there has been only one."""
+    followed: int = 0
+    """A routing version under which the client has used this broker for them. It has followed all earlier moves."""
     advertised: int = 0
     """The last routing version that advertised this broker before the batches arrived."""
 

@@ -55,6 +55,7 @@ class Connection:
     flowing: set = field(default_factory=set)
     """The partitions whose next batch starts no hold."""
     drained: set = field(default_factory=set)
+    followed: list = field(default_factory=lambda: [0, 0])
 
     def is_held(self, request):
         partition = self.unwritten[request].partition
@@ -85,6 +86,9 @@ class Gateway:
         changes = [Change(0, (partition + move) % 2, move + 1) for move in range(self.moves)]
         placement = SimpleNamespace(_own=SimpleNamespace(broker_id=self.index))
         return Placement.last_advertised(placement, changes, moves + 1, is_stray=self.is_stray(partition))
+
+    def earlier_move(self):
+        return (inf, -1, 1)[self.moves]
 
     def can_date(self, moves):
         """It knows the producer's routing table, and has not regained the partition since."""
@@ -117,12 +121,15 @@ class Gateway:
                 started_s=0,
                 ends_s=_TIMEOUT_S,
                 is_stray=self.has_left(batch.partition),
-                has_moved_once=self.moves == 1,
+                earlier_move=self.earlier_move(),
+                followed=own.followed[batch.partition],
                 advertised=self.advertised(batch.partition, moves),
             )
             self.order.hold(own.order, hold)
         if moves == self.moves:
             own.flowing.add(batch.partition)
+        if self.may_cut and self.moves == 1 and not self.is_stray(batch.partition):  # only a return depends on it
+            own.followed[batch.partition] = self.moves + 1
 
     def write(self, request):
         return self.connection.unwritten.pop(request)
@@ -144,7 +151,7 @@ class Gateway:
                 last_request=own.requests,
                 oldest_request=own.oldest_request,
                 needs_hold=lambda _: True,
-                has_moved_once=lambda _: self.moves == 1,
+                earlier_move=lambda _: self.earlier_move(),
                 may_cut=self.may_cut,
                 has_controller=True,
             )

@@ -15,7 +15,7 @@ EMPTY = Sample(
     last_request=1,
     oldest_request=lambda _: inf,
     needs_hold=lambda _: True,
-    has_moved_once=lambda _: True,
+    earlier_move=lambda _: -1,
     may_cut=True,
     has_controller=True,
 )
@@ -55,7 +55,7 @@ def test_a_backlog_that_delays_another_connection_is_cut_or_throttled(news, may_
 @pytest.mark.parametrize("is_needed", [False, True])
 def test_a_hold_that_times_out_is_given_back_if_the_order_depends_on_it(is_needed):
     (gateway, order), sample = connection(), replace(EMPTY, needs_hold=lambda _: is_needed)
-    hold = Hold(partition=PARTITION, request=1, started_s=0, ends_s=20, is_stray=False, has_moved_once=True)
+    hold = Hold(partition=PARTITION, request=1, started_s=0, ends_s=20, is_stray=False, earlier_move=-1)
     gateway.hold(order, hold)
     gateway.advance(order, sample, 19)
     effects = gateway.advance(order, sample, 20)

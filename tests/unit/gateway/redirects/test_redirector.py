@@ -114,7 +114,7 @@ async def test_a_hold_comes_first_only_if_its_partition_has_left(leader_ids, is_
     (gateway := Gateway(JAVA, leader_ids[0])).move(1000, *leader_ids[1:])
     gateway.write(1001)
     (wait,) = (await gateway.report()).waits
-    assert (wait.is_stray, wait.has_moved_once) == (is_stray, has_moved_once)
+    assert (wait.is_stray, wait.earlier_move < 0) == (is_stray, has_moved_once)
 
 
 @pytest.mark.parametrize(
@@ -154,7 +154,7 @@ async def test_a_producer_is_redirected_after_its_leader_was_briefly_unreachable
 async def test_a_new_gateway_relies_on_the_history_of_the_previous_broker(leader_ids, has_moved_once):
     (gateway := Gateway(JAVA, leader_ids[0])).move(5, *leader_ids[1:])
     gateway.write(6)
-    assert [wait.has_moved_once for wait in (await gateway.report()).waits] == [has_moved_once]
+    assert [wait.earlier_move < 0 for wait in (await gateway.report()).waits] == [has_moved_once]
 
 
 @pytest.mark.parametrize(("limit_bytes", "is_redirected"), [(1048588, True), (65536, False)])
@@ -173,3 +173,20 @@ async def test_a_consumer_that_connects_during_a_pause_waits_for_the_leaders():
     await gateway.redirector.await_leaders(may_create_topics=False)
     assert not gateway.redirector.hides_leaders(may_create_topics=False)
     await ended
+
+
+@pytest.mark.parametrize("has_backlog", [False, True])
+async def test_a_move_that_the_producer_has_followed_leaves_no_doubt_about_the_next(has_backlog):
+    """Producers that share a host and a client id would otherwise be cut whenever a partition moves again."""
+    (gateway := Gateway(LIBRDKAFKA, 2)).move(1000, 1)
+    redirector = gateway.redirector
+    redirector._connection.has_unread = has_backlog
+    gateway.write(1005, producer_id=-1)
+    redirector.cut_if_overloaded(1005)
+    gateway.write(1006, producer_id=-1)
+    gateway.move(1010, 2)
+    redirector._producer.follow_routes(None, 1010)
+    redirector._producer.note_drained("events", 0)
+    gateway.write(1011, producer_id=-1)
+    (wait,) = [wait for wait in (await gateway.report()).waits if wait.is_stray]
+    assert (wait.earlier_move < wait.followed) != has_backlog
