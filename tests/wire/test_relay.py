@@ -1,8 +1,12 @@
 """Real clients in three zones get every record once and in order, and the relay's files carry those records."""
 
+from unittest.mock import patch
+
 import pytest
 import trustme
+from confluent_kafka import Producer
 
+from raylog.gateway.redirects.switches import Switches
 from raylog.model.limits import Limits, RelayLimits
 from raylog.model.security import ListenerSecurity
 from tests.harness.client_zones import ZONES
@@ -104,3 +108,26 @@ def test_deleted_rings_are_replaced(start, folder):
         clients.exchange_during(lambda: [ring.unlink() for ring in rings])
         until(lambda: len(list(folder.iterdir())) >= len(rings), "each process has a new ring")
         assert_ways(cluster, clients, sent="ring", received="wal")
+
+
+def test_new_connections_add_no_wait_unless_their_partition_has_moved(start):
+    """A hold takes ten times as long as a relayed request, so holding all first batches would decide the p99."""
+    cluster = start(zones=("east", "east", "west"), leaders_per_class=3)
+    cluster.create_topic(TOPIC, 3, {})
+    leaders = cluster.leaders_of(TOPIC)
+    moved, target = [number for number in range(3) if cluster.zones[cluster.node_of(leaders[number])] == "east"]
+
+    def held_of_new_producers():
+        errors = []
+        with patch.object(Switches, "hold", autospec=True, side_effect=Switches.hold) as hold:
+            for zone in ("east", "west"):
+                producer = Producer({"bootstrap.servers": cluster.bootstrap, "client.id": f"zone={zone}"})
+                for number in range(3):
+                    producer.produce(TOPIC, bytes(20_000), partition=number, on_delivery=lambda e, _: errors.append(e))
+                assert producer.flush(30) == 0
+        assert errors == [None] * 6
+        return {(order.client[1], one.partition) for (_, order, one), _ in hold.call_args_list}
+
+    assert not held_of_new_producers()
+    cluster.move({(TOPIC, moved): leaders[target]})
+    assert held_of_new_producers() == {("zone=east", (TOPIC, moved))}
