@@ -47,10 +47,10 @@ class NetworkMount:
         """The comma-separated options that a directory bucket needs and this mount lacks.
 
         ``refresh_folder`` cannot replace them, because some servers give two changes in one clock tick the same
-        version. A client that asked between the two then keeps its outdated names.
+        version. A client that asked between the two then keeps its outdated names, both missing and existing ones.
         """
         is_missing = {
-            "lookupcache=positive": self.options.isdisjoint(("lookupcache=pos", "lookupcache=none")),
+            "lookupcache=none": "lookupcache=none" not in self.options,
             "cto": "nocto" in self.options,
         }
         return ",".join(filter(is_missing.get, is_missing)) if self.direct_flag else ""

@@ -15,7 +15,7 @@ from raylog.storage.stores.local_store import LocalStore
 KEYS = ("top", "folder/one", "folder/two", "folder/inner/one", "other/deep/er/one")
 
 
-@pytest.fixture(params=["vers=4.1", pytest.param("vers=3,lookupcache=positive", marks=pytest.mark.variant)])
+@pytest.fixture(params=["vers=4.1", pytest.param("vers=3,lookupcache=none", marks=pytest.mark.variant)])
 def mounts(nfs, request):
     return nfs.mount(f"{request.param},actimeo=600")
 
@@ -70,7 +70,7 @@ async def test_each_client_immediately_sees_the_others_changes(stores, read):
 
 def test_the_missing_options_are_named(nfs):
     """Without them, an NFS 3 client misses the second of two changes within one tick of the server's clock."""
-    assert network_mount(nfs.mount("vers=3,nocto")[0].path).missing_bucket_options == "lookupcache=positive,cto"
+    assert network_mount(nfs.mount("vers=3,nocto")[0].path).missing_bucket_options == "lookupcache=none,cto"
 
 
 async def test_concurrent_conditional_puts_have_one_winner(stores):

@@ -531,8 +531,8 @@ CASES: list[tuple[str, Any, str, Any]] = [
     (
         "bucket-mount-options",
         bucket(mount=NetworkMount(point=Path("/mnt"), kind="nfs4", options=frozenset({"hard"}))),
-        "lookupcache=positive",
-        bucket(mount=NetworkMount(point=Path("/mnt"), kind="nfs4", options=frozenset({"lookupcache=pos"}))),
+        "lookupcache=none",
+        bucket(mount=NetworkMount(point=Path("/mnt"), kind="nfs4", options=frozenset({"lookupcache=none"}))),
     ),
     ("full-disk", bucket(free_bytes=2**30, size_bytes=2**40), "1.0 GiB", bucket(free_bytes=2**40, size_bytes=2**45)),
 ]

@@ -30,9 +30,9 @@ def test_the_innermost_visible_mount_decides(tmp_path: Path, monkeypatch: pytest
 @pytest.mark.parametrize(
     ("kind", "options", "advice"),
     [
-        ("nfs4", "hard", "'-o lookupcache=positive'"),
-        ("nfs", "nocto", "'-o lookupcache=positive,cto'"),
-        ("nfs4", "lookupcache=pos", ""),
+        ("nfs4", "hard", "'-o lookupcache=none'"),
+        ("nfs", "nocto", "'-o lookupcache=none,cto'"),
+        ("nfs4", "lookupcache=pos", "'-o lookupcache=none'"),
         ("nfs4", "lookupcache=none", ""),
         ("cifs", "rw", ""),
     ],
