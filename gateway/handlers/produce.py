@@ -5,9 +5,8 @@
   the keys of compacted topics.
 - Before the handler returns, each batch has its position in the order of its connection and partition.
   ``gateway.producers.sender`` takes it from there.
-- A valid request for a single leader is forwarded unchanged. Any other request is split, and the responses are merged.
-- A request with acks=0 is forwarded with acks=1. The leader's response tells the gateway when the request's memory is
-  free, and an error closes the client's connection, as in Kafka.
+- Leaders also report the results of a request with acks=0. They tell the gateway when the request's memory is free,
+  and an error closes the client's connection, as in Kafka.
 """
 
 import asyncio

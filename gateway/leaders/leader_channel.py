@@ -26,11 +26,10 @@ from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.clock import Clock
 from raylog.model.runtime.tasks import discard_result
 from raylog.model.runtime.unexpected import report
-from raylog.partition.produce_order import NO_CHAIN, Chain
+from raylog.partition.produce_order import NO_CHAIN
 from raylog.protocol.frame_compression import is_compressed
 from raylog.protocol.frame_memory import FrameMemory, encode_offer, hang_up
 from raylog.protocol.internal.connection import (
-    CHAIN_MAX,
     CORRELATION_ID_MASK,
     ERROR_BIT,
     FAILURE_FRAME_BYTES,
@@ -38,11 +37,9 @@ from raylog.protocol.internal.connection import (
     FRAME_BYTES_MAX,
     GREETING_ID,
     OFFER_BIT,
-    Origin,
     RequestFailedError,
     decode_failure,
     encode_chain,
-    encode_origin,
     encode_ping,
 )
 from raylog.protocol.relay.connection import RelayingProtocol
@@ -51,7 +48,7 @@ from raylog.protocol.wire import response_correlation_id
 
 _NEVER: Final = float("inf")
 _LATE: Final = "The client no longer waits for the request."
-_SUSPENDED_S: Final = 1.0
+SUSPENDED_S: Final = 1.0
 """An event loop iteration that takes this long suggests that the process was suspended."""
 _REPEATS_MAX: Final = 4
 """The maximum number of times that a request is resent. An exiting process may still accept a connection or two. If the
@@ -69,6 +66,7 @@ class Lane(StrEnum):
 
 Encode = Callable[[int], list[Buffer]]
 """Encodes a request with the given correlation id."""
+OnLost = Callable[["LeaderChannel"], None]
 
 
 class _InFlight:
@@ -128,8 +126,7 @@ class LeaderChannel(RelayingProtocol):
         budget: Budget,
         clock: Clock,
         *,
-        origin: Origin,
-        on_lost: Callable[["LeaderChannel"], None],
+        on_lost: OnLost,
         memory: FrameMemory | None = None,
         turns: Turns | None = None,
     ) -> None:
@@ -158,9 +155,8 @@ class LeaderChannel(RelayingProtocol):
         self._clock = clock
         self._in_flight: dict[int, _InFlight] = {}
         self._last_correlation_id = FIRST_CORRELATION_ID - 1
-        self._origin_frame = encode_origin(origin)
-        """Sent with the first chain frame, and empty from then on."""
-        self._chains = 0
+        self._has_chains = False
+        """Whether the channel carries clients' batches."""
         self._chain = NO_CHAIN
         """The chain to which the leader attributes the next request."""
         self._oldest_seen: int | None = None
@@ -180,11 +176,6 @@ class LeaderChannel(RelayingProtocol):
     @property
     def is_open(self) -> bool:
         return self._not_yet_sent is None and not self.is_closed
-
-    @property
-    def may_hold_requests(self) -> bool:
-        """Whether a request may have to wait in this process: for the connection to open, or in the relay."""
-        return not self.is_open or self._relay_sender is not None
 
     def at(self, unix_path: str) -> "LeaderChannel":
         """Act as asyncio's protocol factory: record the Unix socket path being tried, and return this channel."""
@@ -206,10 +197,6 @@ class LeaderChannel(RelayingProtocol):
             self.endpoint = endpoint
         return self.endpoint == endpoint
 
-    def new_chain(self) -> Chain:
-        self._chains = self._chains % CHAIN_MAX + 1
-        return Chain(self._chains)
-
     def send(
         self,
         encode: Encode,
@@ -230,11 +217,10 @@ class LeaderChannel(RelayingProtocol):
         """
         if chain != self._chain:
             self._chain = chain
-            self._send_buffers([self._origin_frame + encode_chain(chain)], has_records)
-            self._origin_frame = b""
+            self._send_buffers([encode_chain(chain)], has_records)
         deadline = _NEVER if timeout_s is None else self._clock.monotonic() + timeout_s
         response: asyncio.Future[Buffer] = self._loop.create_future()
-        if not self._chains and late_check is not None and late_check(False):
+        if not self._has_chains and late_check is not None and late_check(False):
             response.set_exception(RetryError(_LATE))
             return response
         correlation_id = self._next_correlation_id()
@@ -250,7 +236,7 @@ class LeaderChannel(RelayingProtocol):
             return response
         request = _InFlight(response, size_bytes, deadline, encode, may_repeat, has_records, late_check)
         self._in_flight[correlation_id] = request
-        if late_check is not None and not self._chains and self.is_open:
+        if late_check is not None and not self._has_chains and self.is_open:
             if not self._buffered:
                 self._buffered_since_s = self._clock.monotonic()
             self._buffered.append(request)
@@ -312,7 +298,7 @@ class LeaderChannel(RelayingProtocol):
         An expired request still counts against the limit on bytes in flight to this leader, until its response arrives.
         Otherwise unsent data would grow without bound for a leader that has stopped reading.
         """
-        if now - self._swept_s > _SUSPENDED_S:
+        if now - self._swept_s > SUSPENDED_S:
             self._resumed_s = now
         self._swept_s = now
         for request in self._in_flight.values():
@@ -335,7 +321,7 @@ class LeaderChannel(RelayingProtocol):
             # it. Their senders resend or fail them.
             self.fail(f"A request for leader {self.endpoint.leader_id} timed out before the connection was open.")
             return
-        if not self._chains:
+        if not self._has_chains:
             self._drop_late()
         waiting, self._not_yet_sent = self._not_yet_sent, None
         if waiting:
@@ -344,11 +330,11 @@ class LeaderChannel(RelayingProtocol):
     def may_send_after(self, waited_s: float) -> bool:
         """Only a suspension counts. A request that waits for a slow leader would also wait in the socket."""
         now_s = self._clock.monotonic()
-        was_suspended = now_s - self._swept_s > _SUSPENDED_S or now_s - self._resumed_s <= waited_s
-        return waited_s <= _SUSPENDED_S or not (was_suspended and self._has_late_produce())
+        was_suspended = now_s - self._swept_s > SUSPENDED_S or now_s - self._resumed_s <= waited_s
+        return waited_s <= SUSPENDED_S or not (was_suspended and self._has_late_produce())
 
     def _has_late_produce(self) -> bool:
-        return bool(self._chains) and any(one.response.done() or one.is_late for one in self._in_flight.values())
+        return self._has_chains and any(one.response.done() or one.is_late for one in self._in_flight.values())
 
     def _drop_late(self) -> None:
         """Remove the requests that have become late while they waited for the connection."""
@@ -364,7 +350,7 @@ class LeaderChannel(RelayingProtocol):
         """Flush the write buffer, unless the process was suspended while it held a request that is now late."""
         if self._buffered:
             buffered, self._buffered = self._buffered, []
-            was_suspended = self._clock.monotonic() - self._buffered_since_s > _SUSPENDED_S
+            was_suspended = self._clock.monotonic() - self._buffered_since_s > SUSPENDED_S
             if was_suspended and any(request.is_late for request in buffered):
                 self.abort()  # the other requests are resent or fail, as after any lost connection
         super()._send()

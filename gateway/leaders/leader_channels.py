@@ -28,6 +28,7 @@ from functools import partial
 
 from raylog.gateway.leaders.budget import Budget
 from raylog.gateway.leaders.leader_channel import Encode, Lane, LeaderChannel
+from raylog.gateway.leaders.produce_channel import ProduceChannel
 from raylog.gateway.leaders.routing import RouteFollower
 from raylog.gateway.leaders.zone_traffic import Link, ZoneTraffic, node_zone
 from raylog.model.errors import RetryError, StaleRouteError
@@ -284,14 +285,15 @@ class LeaderChannels:
             raise StaleRouteError(f"Leader {endpoint.leader_id} is not accepting connections.")
         leader_id = endpoint.leader_id
         on_lost = partial(self._lost, leader_id, lane)
-        memory = self.memory if lane is Lane.PRODUCE else None
-        self._connections = self._connections % CHAIN_MAX + 1
-        origin = Origin(f"{self._process}/{leader_id}".encode(), self._connections)
-        # Produce responses are relayed without decoding, and a client has only one Fetch at a leader.
-        turns = Turns(self._turn_queue) if lane is Lane.OTHER else None
-        channel = LeaderChannel(
-            endpoint, self.budgets[leader_id], self._clock, origin=origin, on_lost=on_lost, memory=memory, turns=turns
-        )
+        budget = self.budgets[leader_id]
+        channel: LeaderChannel
+        if lane is Lane.PRODUCE:
+            self._connections = self._connections % CHAIN_MAX + 1
+            origin = Origin(f"{self._process}/{leader_id}".encode(), self._connections)
+            channel = ProduceChannel(endpoint, budget, self._clock, origin=origin, on_lost=on_lost, memory=self.memory)
+        else:
+            turns = Turns(self._turn_queue) if lane is Lane.OTHER else None  # a client has only one Fetch at a leader
+            channel = LeaderChannel(endpoint, budget, self._clock, on_lost=on_lost, turns=turns)
         channel.is_awaiting_return = self._is_expected_back(leader_id)
         self._channels[leader_id, lane] = channel
         self._count(channel, lane)

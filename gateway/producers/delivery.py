@@ -1,34 +1,23 @@
-"""A Produce request on its way through the gateway: its batches, the requests to leaders, and the client's response."""
+"""A Produce request on its way through the gateway: its batches, and the client's response."""
 
 import asyncio
-from collections.abc import Callable, Hashable, Sequence
-from functools import partial
-from typing import Any, Final
+from collections.abc import Callable, Hashable
+from typing import Final
 
-from kio.schema.errors import ErrorCode
-
-from raylog.gateway.leaders.leader_channel import Encode
+from raylog.gateway.leaders.produce_channel import Flight
 from raylog.model.ids import LeaderId
 from raylog.model.routing import TopicRoute
 from raylog.model.runtime.buffers import Buffer
 from raylog.partition.produce_order import Turn
+from raylog.protocol.internal.writes import Row
 from raylog.protocol.kafka.records import (
-    PartitionProduceData,
-    PartitionProduceResponse,
-    ProduceRequest,
     ProduceResponse,
     TopicKey,
-    TopicProduceData,
-    TopicProduceResponse,
-    topic_key,
 )
-from raylog.protocol.refusals import refusal
-from raylog.protocol.topic_produce import PRODUCE
-from raylog.protocol.values import NO_THROTTLE, i16, i32, ms, records, topic_name
-from raylog.protocol.wire import RequestHead, encode_request, read_response, with_correlation_id
+from raylog.protocol.produce_results import ProducedBatch, produce_response
+from raylog.protocol.wire import RequestHead
 from raylog.storage.upload import UploadBatch
 
-_PORTION_BYTES: Final = 1 << 20
 _TOPIC_NAME_MAX: Final = 250
 """Longer than any valid topic name. It bounds the memory for remembering failures."""
 _RETAINED_RATIO_MAX: Final = 16
@@ -36,32 +25,28 @@ _RETAINED_RATIO_MAX: Final = 16
 leader's part of a frame is copied if the frame is this many times larger."""
 
 
-class Batch:
+class Batch(ProducedBatch):
     """One partition's records in a Produce request."""
 
     __slots__ = (
         "awaits_codec",
         "delivery",
-        "index",
+        "flight",
         "leader_id",
         "may_be_written",
         "moved_from",
         "on_outcome",
         "records",
         "reference",
-        "result",
         "route",
         "sends",
-        "topic",
         "turn",
         "upload",
     )
 
     def __init__(self, delivery: "Delivery", topic: TopicKey, index: int, content: Buffer) -> None:
+        super().__init__(topic, index)
         self.delivery = delivery
-        self.topic = topic
-        """The topic's name or id, whichever the request uses."""
-        self.index = index
         self.records = content
         self.route: TopicRoute | None = None
         self.leader_id = LeaderId(-1)
@@ -81,7 +66,8 @@ class Batch:
         """The leader that has rejected the batch because its partition moved."""
         self.may_be_written = False
         """Whether a leader may have received the batch, but has not responded."""
-        self.result: PartitionProduceResponse | None = None
+        self.flight: Flight | None = None
+        """Set while the batch awaits a leader's result."""
 
     def partition_key(self) -> Hashable:
         topic = self.topic
@@ -93,9 +79,6 @@ class Batch:
         if self.on_outcome is not None:
             self.on_outcome(self)
 
-    def refusal(self, code: ErrorCode, message: str | None = None) -> PartitionProduceResponse:
-        return refusal(PartitionProduceResponse, self, code, message)
-
 
 class Delivery:
     """A Produce request, from its arrival until every batch has an outcome."""
@@ -106,6 +89,7 @@ class Delivery:
         "batches",
         "deadline_s",
         "frame",
+        "has_failed",
         "head",
         "is_recompressed",
         "is_unchanged",
@@ -119,14 +103,22 @@ class Delivery:
         "uploads",
     )
 
-    def __init__(self, head: RequestHead, frame: Buffer, acks: int, timeout_ms: int, transactional_id: Any) -> None:
+    def __init__(
+        self,
+        head: RequestHead,
+        frame: Buffer,
+        acks: int,
+        timeout_ms: int,
+        transactional_id: str | None,
+        loop: asyncio.AbstractEventLoop,
+    ) -> None:
         self.head = head
         self.frame = frame
         self.acks = acks
         self.timeout_ms = timeout_ms
         self.transactional_id = transactional_id
         self.is_unchanged = acks != 0
-        """Whether a leader could get ``frame`` as it is, because nothing in it needs correcting."""
+        """Whether an older leader could get ``frame`` as it is, because nothing in it needs correcting."""
         self.is_recompressed = False
         """Whether any batch changes its codec, so that the batches may become larger than ``frame``."""
         self.may_leave_early = False
@@ -138,46 +130,36 @@ class Delivery:
         self.uploads: tuple[asyncio.Future[list[bytes]], ...] = ()
         self.batches: list[Batch] = []
         self.open_batches = 0
-        self.response: asyncio.Future[Buffer | ProduceResponse] = asyncio.get_running_loop().create_future()
+        self.has_failed = False
+        """Whether the metrics have counted a leader's failure to respond."""
+        self.response: asyncio.Future[Buffer | ProduceResponse] = loop.create_future()
 
     def add(self, topic: TopicKey, index: int, content: Buffer) -> Batch:
         batch = Batch(self, topic, index, content)
         self.batches.append(batch)
         return batch
 
-    def portions(self, batches: list[Batch]) -> list[list[Batch]]:
-        """Divide a leader's batches, which recompression may have enlarged, into requests that the leader accepts."""
-        portions: list[list[Batch]] = []
-        left_bytes = 0
+    def rows(self, batches: list[Batch], chain: int) -> list[Row]:
+        """Return the rows of one leader's batches."""
+        rows: list[Row] = []
+        size_bytes, version = 0, self.head.api_version
         for batch in batches:
-            size_bytes = len(batch.reference or batch.records)
-            if not portions or size_bytes > left_bytes:
-                portions.append([])
-                left_bytes = _PORTION_BYTES
-            portions[-1].append(batch)
-            left_bytes -= size_bytes
-        return portions
-
-    def encoder(self, batches: Sequence[Batch]) -> Encode:
-        """Return the encoder of a request with these batches. If possible, it forwards the client's frame uncopied."""
-        if self.is_unchanged and len(batches) == len(self.batches):
-            return partial(with_correlation_id, self.frame, request=True)
-        contents = [batch.reference or batch.records for batch in batches]
-        if sum([len(content) for content in contents]) * _RETAINED_RATIO_MAX < len(self.frame):
-            contents = [bytes(content) for content in contents]
-        topics: dict[TopicKey, list[PartitionProduceData]] = {}
-        for batch, content in zip(batches, contents, strict=True):
-            part = PartitionProduceData(index=i32(batch.index), records=records(content))
-            topics.setdefault(batch.topic, []).append(part)
-        request = ProduceRequest(
-            transactional_id=self.transactional_id,
-            acks=i16(self.acks or 1),
-            timeout=ms(self.timeout_ms),
-            topic_data=tuple(
-                [TopicProduceData(partition_data=tuple(parts), **named_topic(key)) for key, parts in topics.items()]
-            ),
-        )
-        return partial(_encode, request, self.head)
+            row = Row(
+                batch.topic,
+                batch.index,
+                batch.reference or batch.records,
+                chain=chain,
+                version=version,
+                timeout_ms=self.timeout_ms,
+                transactional_id=self.transactional_id,
+                starts_request=not rows,
+            )
+            size_bytes += len(row.records)
+            rows.append(row)
+        if size_bytes * _RETAINED_RATIO_MAX < len(self.frame):
+            for row in rows:
+                row.records = bytes(row.records)
+        return rows
 
     def cancel_uploads(self) -> None:
         """Let the batches that are not in the bucket yet go directly to their leaders."""
@@ -198,40 +180,12 @@ class Delivery:
         for batch in self.batches:
             batch.records, batch.upload = b"", None
 
-    def results(self, batches: Sequence[Batch], frame: Buffer) -> list[PartitionProduceResponse]:
-        """Return the result for each of ``batches`` in a leader's response, which may list them in any order."""
-        response: ProduceResponse = read_response(PRODUCE, self.head.api_version, frame)
-        found: dict[tuple[TopicKey, int], list[PartitionProduceResponse]] = {}
-        for topic in response.responses:
-            key = topic_key(topic.name, topic.topic_id)
-            for part in topic.partition_responses:
-                found.setdefault((key, part.index), []).append(part)
-        return [found[batch.topic, batch.index].pop(0) for batch in batches]
-
-    def respond(self, frame: Buffer | None = None) -> None:
-        """Resolve ``response`` with a leader's ``frame`` that covers all batches, or else with their results."""
+    def respond(self) -> None:
+        """Resolve ``response``, now that every batch has its result."""
         if self.timer is not None:
             self.timer.cancel()
         for uploaded in self.uploads:
             uploaded.cancel()
         if not self.response.done():
-            self.response.set_result(self._merged() if frame is None else frame)
+            self.response.set_result(produce_response(self.head.api_version, self.batches))
         self.batches = []  # a reference cycle would delay freeing the request's memory
-
-    def _merged(self) -> ProduceResponse:
-        topics: dict[TopicKey, list[PartitionProduceResponse]] = {}
-        for batch in self.batches:
-            assert batch.result is not None
-            topics.setdefault(batch.topic, []).append(batch.result)
-        responses = [
-            TopicProduceResponse(partition_responses=tuple(own), **named_topic(key)) for key, own in topics.items()
-        ]
-        return ProduceResponse(responses=tuple(responses), throttle_time=NO_THROTTLE)
-
-
-def _encode(request: ProduceRequest, head: RequestHead, correlation_id: int) -> list[Buffer]:
-    return encode_request(request, correlation_id=correlation_id, client_id=head.client_id, version=head.api_version)
-
-
-def named_topic(topic: TopicKey) -> dict[str, Any]:
-    return {"name": topic_name(topic)} if isinstance(topic, str) else {"topic_id": topic}

@@ -35,6 +35,7 @@ from raylog.model.settings.topic_config import TopicConfig
 from raylog.protocol.batch import BatchHeader
 from raylog.protocol.batch_checks import RecordsError, Validated, validate_records
 from raylog.protocol.batch_sample import BatchSample
+from raylog.protocol.produce_results import failure
 from raylog.protocol.recompression import CODECS, Target, recompress
 from raylog.protocol.records import MAX_UNCOMPRESSED_BYTES
 
@@ -164,7 +165,7 @@ class RecompressionQueue:
             self._remove(batch)
             finished.append(batch)
             if isinstance(outcome, _Refusal):
-                batch.result = batch.refusal(outcome.code, outcome.message)
+                batch.result = failure(outcome.code, outcome.message)
                 self._sample.has_found_fault = True
             else:
                 if job.target.codec == job.header.codec and outcome.records is not job.records:

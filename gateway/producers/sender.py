@@ -1,6 +1,6 @@
 """Sends one client connection's batches to their leader processes, when ``raylog.partition.produce_order`` allows it.
 
-- A batch is routed when it is sent. A request's batches for one leader travel together if they are ready together.
+- A batch is routed when it is sent. It travels in a table with those of other clients (``produce_channel``).
 - If a leader returns NOT_LEADER_OR_FOLLOWER for a partition that is moving or has moved, the batch goes to the new
   leader, once. A move is shorter than a client's retry backoff, and the new leader holds the batch until it is ready.
 - If the new leader is not ready in time, a batch without idempotence waits here for the end of the move. Its producer's
@@ -27,23 +27,25 @@ from kio.schema.errors import ErrorCode
 
 from raylog.gateway.leaders.backlog import Backlog
 from raylog.gateway.leaders.budget import Budget
-from raylog.gateway.leaders.leader_channel import Lane, LeaderChannel
+from raylog.gateway.leaders.leader_channel import Lane
 from raylog.gateway.leaders.leaders import Leaders
+from raylog.gateway.leaders.produce_channel import Flight, ProduceChannel
 from raylog.gateway.metrics import ApiMetrics
 from raylog.gateway.outages import CLUSTER_ERRORS, Outages
 from raylog.gateway.presence import STUCK_S, Presence
 from raylog.gateway.producers.delivery import Batch, Delivery
+from raylog.gateway.producers.older_leaders import send_as_requests
 from raylog.gateway.producers.recompressor import RecompressionQueue, Recompressor
 from raylog.gateway.uploads.uploader import Uploader
 from raylog.model.errors import RetryError, StaleRouteError, UnansweredError
+from raylog.model.features import BATCH_TABLES_SINCE
 from raylog.model.ids import LeaderId
 from raylog.model.routing import TopicRoute
-from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.clock import Clock
-from raylog.partition.produce_order import EARLIER_BATCH_FAILED, Chain, SendOrder, Turn, is_retried
+from raylog.partition.produce_order import EARLIER_BATCH_FAILED, SendOrder, Turn, is_retried
 from raylog.protocol.batch import BatchHeader
-from raylog.protocol.internal.connection import ERROR_BIT, RequestFailedError
-from raylog.protocol.kafka.records import PartitionProduceResponse
+from raylog.protocol.internal.connection import RequestFailedError
+from raylog.protocol.produce_results import NO_ERROR, BatchResult, failure
 
 _SENDS_MAX: Final = 5
 """How often a batch is sent at most. An exiting process may still accept a connection or two."""
@@ -53,22 +55,42 @@ _MOVE_S_MAX: Final = 10.0
 _MOVE_POLL_S: Final = 0.1
 _UNKNOWN_MOVE_BACKOFF: Final = 5
 """The factor by which the wait grows after each rejection that the routing table does not explain."""
-_ERROR_FLAG: Final = ERROR_BIT >> 24
-"""``ERROR_BIT`` in the first byte of a response."""
+_LANE: Final[Lane] = Lane.PRODUCE
 
 
-class _LeaderRequest:
-    """The batches of one client request that go to one leader together."""
+class _Destination:
+    """The client's current chain to one leader."""
 
-    __slots__ = ("batches", "chain", "channel", "delivery", "leader_id", "sent_s")
+    __slots__ = ("chain", "channel", "leader_id")
 
-    def __init__(self, delivery: Delivery, leader_id: LeaderId, channel: LeaderChannel, chain: Chain) -> None:
-        self.delivery = delivery
+    def __init__(self, leader_id: LeaderId, channel: ProduceChannel) -> None:
         self.leader_id = leader_id
         self.channel = channel
-        self.chain = chain
-        self.batches: list[Batch] = []
-        self.sent_s = 0.0
+        self.chain = channel.new_chain()
+
+
+class _Flight(Flight):
+    __slots__ = ("batch", "leader_id", "sender", "sent_s")
+
+    def __init__(
+        self, sender: "ProduceSender", batch: Batch, leader_id: LeaderId, sent_s: float, timeout_s: float
+    ) -> None:
+        super().__init__(sent_s + timeout_s)
+        self.sender: ProduceSender | None = sender
+        self.batch: Batch | None = batch
+        """Both are None once the flight is settled, so that it keeps no request in memory."""
+        self.leader_id = leader_id
+        self.sent_s = sent_s
+        batch.flight = self
+
+    def is_late(self) -> bool:
+        return self.sender is None or self.batch is None or self.sender._is_stuck(self.batch.delivery)
+
+    def settle(self, outcome: BatchResult | BaseException) -> None:
+        sender, batch = self.sender, self.batch
+        if sender is not None and batch is not None:
+            self.sender = self.batch = batch.flight = None
+            sender._settle(batch, self.leader_id, outcome)
 
 
 class _Move(NamedTuple):
@@ -94,7 +116,9 @@ class ProduceSender:
         clock: Clock,
         presence: Presence,
     ) -> None:
+        self.loop = asyncio.get_running_loop()
         self._router = leaders.router
+        self._routes = leaders.routes
         self._channels = leaders.channels
         self._uploader = uploader
         self._recompressor = recompressor
@@ -110,8 +134,7 @@ class ProduceSender:
         self._clock = clock
         self._presence = presence
         self._order: SendOrder[Batch] = SendOrder()
-        self._chains: dict[LeaderId, tuple[LeaderChannel, Chain]] = {}
-        self._in_flight: dict[asyncio.Future[Buffer], _LeaderRequest] = {}
+        self._destinations: dict[LeaderId, _Destination] = {}
         self._ready: dict[int, Delivery] = {}
         """The requests that may have a batch to send, by number."""
         self._ready_numbers: list[int] = []
@@ -164,12 +187,12 @@ class ProduceSender:
         if error is not None:
             if is_admitted:
                 self._order.fail(turn)
-            batch.result = batch.refusal(error)
+            batch.result = failure(error)
         elif is_admitted:
             batch.turn = turn
             batch.delivery.open_batches += 1
         else:
-            batch.result = batch.refusal(EARLIER_BATCH_FAILED.error_code, EARLIER_BATCH_FAILED.message)
+            batch.result = failure(EARLIER_BATCH_FAILED.error_code, EARLIER_BATCH_FAILED.message)
         return batch.result is None
 
     def submit(self, delivery: Delivery) -> None:
@@ -201,7 +224,7 @@ class ProduceSender:
     def reject_held(self, partition: Hashable) -> None:
         """Give a partition's held batches back to the client."""
         if (turn := self._order.first_unsent_from(partition, self._holds[partition][0])) is not None:
-            self._fail(turn.batch, turn.batch.refusal(ErrorCode.not_leader_or_follower))
+            self._fail(turn.batch, failure(ErrorCode.not_leader_or_follower))
 
     def oldest_request(self, partition: Hashable) -> float:
         """Return the request number of a partition's oldest batch that has no outcome and is not held, or infinity."""
@@ -216,15 +239,16 @@ class ProduceSender:
         """
         overdue_s = now_s - self._router.straggler_s_max
         stuck: set[LeaderId] = set()
-        for response, request in list(self._in_flight.items()):
-            if not all(_is_idempotent(batch) for batch in request.batches):
+        for turn in sorted(self._order.sent(), key=_arrival):
+            flight = turn.batch.flight
+            if not (isinstance(flight, _Flight) and _is_idempotent(turn.batch)):
                 continue
-            if request.sent_s <= overdue_s and request.delivery.number <= self._last_completed:
-                self._channels.check_liveness(request.leader_id, Lane.PRODUCE)
-                if (request.leader_id, Lane.PRODUCE) in self._channels.stuck:
-                    stuck.add(request.leader_id)
-            if request.leader_id in stuck and not response.done():
-                response.set_exception(RetryError(f"Leader {request.leader_id} is stuck."))
+            if flight.sent_s <= overdue_s and turn.request <= self._last_completed:
+                self._channels.check_liveness(flight.leader_id, Lane.PRODUCE)
+                if (flight.leader_id, Lane.PRODUCE) in self._channels.stuck:
+                    stuck.add(flight.leader_id)
+            if flight.leader_id in stuck:
+                flight.settle(RetryError(f"Leader {flight.leader_id} is stuck."))
 
     def skip_uploads(self) -> None:
         """Send the batches of a client that has left directly to their leaders, so that they precede any retry."""
@@ -251,11 +275,14 @@ class ProduceSender:
                 if delivery.acks:
                     if delivery.timer is not None:
                         delivery.timer.cancel()
-                    delivery.timer = asyncio.get_running_loop().call_later(left_s, self._abandon, delivery)
+                    delivery.timer = self.loop.call_later(left_s, self._abandon, delivery)
 
     def _open_deliveries(self) -> list[Delivery]:
-        sent = [request.delivery for request in self._in_flight.values()]
-        return list(dict.fromkeys(sent + [turn.batch.delivery for turn in self._order.unsent()]))
+        turns = sorted(self._order.sent(), key=_arrival) + self._order.unsent()
+        return list(dict.fromkeys([turn.batch.delivery for turn in turns]))
+
+    def _is_stuck(self, delivery: Delivery) -> bool:
+        return delivery.acks != 0 and self._presence.is_stuck(delivery.admitted_s)
 
     def _abandon(self, delivery: Delivery) -> None:
         self._expire(delivery)
@@ -287,10 +314,10 @@ class ProduceSender:
             self._is_sending = False
 
     def _send(self, delivery: Delivery, *, is_routed: bool) -> None:
-        if not is_routed and delivery.acks and self._presence.is_stuck(delivery.admitted_s):
+        if not is_routed and self._is_stuck(delivery):
             self._expire(delivery)
             return
-        requests: dict[LeaderId, _LeaderRequest] = {}
+        parts: dict[LeaderId, list[Batch]] = {}
         for batch in delivery.batches:
             turn = batch.turn
             if turn is None or turn.chain is not None:
@@ -309,28 +336,24 @@ class ProduceSender:
                 leader_id = batch.leader_id if is_routed else self._route(batch)
                 if self._channels.stuck and _is_idempotent(batch):
                     self._router.raise_if_stuck(leader_id, Lane.PRODUCE)
-                request = requests.get(leader_id)
-                if request is None:
-                    request = requests[leader_id] = self._new_request(delivery, leader_id)
+                if leader_id not in parts:
+                    self._connect(leader_id)
+                    parts[leader_id] = []
             except StaleRouteError:
                 self._metrics.failures += 1
-                self._fail(batch, batch.refusal(ErrorCode.not_leader_or_follower))
+                self._fail(batch, failure(ErrorCode.not_leader_or_follower))
                 continue
-            has_room = batch.reference is not None or self._has_room(request.channel.budget)
-            if has_room and self._order.send(turn, request.chain):
+            destination = self._destinations[leader_id]
+            has_room = batch.reference is not None or self._has_room(destination.channel.budget)
+            if has_room and self._order.send(turn, destination.chain):
                 batch.sends += 1
-                request.batches.append(batch)
+                parts[leader_id].append(batch)
                 self._mark_next(turn)
             else:
                 self._limit_wait(delivery)
-        for request in requests.values():
-            if delivery.is_recompressed:
-                for batches in delivery.portions(request.batches):
-                    portion = _LeaderRequest(delivery, request.leader_id, request.channel, request.chain)
-                    portion.batches = batches
-                    self._transmit(portion)
-            elif request.batches:
-                self._transmit(request)
+        for leader_id, batches in parts.items():
+            if batches:
+                self._transmit(delivery, batches, self._destinations[leader_id])
 
     def _route(self, batch: Batch) -> LeaderId:
         """Return the leader for a batch that has waited. Raises StaleRouteError if there is none."""
@@ -354,26 +377,26 @@ class ProduceSender:
             return None
         return self._router.successor(route, batch.index, batch.moved_from)
 
-    def _new_request(self, delivery: Delivery, leader_id: LeaderId) -> _LeaderRequest:
-        channel = self._channels.channel(leader_id, Lane.PRODUCE)
-        known = self._chains.get(leader_id)
-        if known is None or known[0] is not channel or known[1].is_broken:
-            known = self._chains[leader_id] = channel, channel.new_chain()
-        return _LeaderRequest(delivery, leader_id, channel, known[1])
+    def _connect(self, leader_id: LeaderId) -> None:
+        channel = self._channels.channel(leader_id, _LANE)
+        known = self._destinations.get(leader_id)
+        if known is None or known.channel is not channel or known.chain.is_broken:
+            assert isinstance(channel, ProduceChannel)
+            self._destinations[leader_id] = _Destination(leader_id, channel)
 
-    def _transmit(self, request: _LeaderRequest) -> None:
-        request.sent_s = self._clock.monotonic()
-        may_become_late = request.delivery.acks and request.channel.may_hold_requests
-        response = request.channel.send(
-            request.delivery.encoder(request.batches),
-            timeout_s=max(_RESPONSE_S_MIN, request.delivery.deadline_s - request.sent_s),
-            has_records=any(batch.reference is None for batch in request.batches),
-            chain=request.chain.number,
-            late_check=partial(self._presence.is_stuck, request.delivery.admitted_s) if may_become_late else None,
-        )
-        self._in_flight[response] = request
-        response.add_done_callback(self._settle)
-        self._backlog.add(request.channel, len(request.batches))
+    def _transmit(self, delivery: Delivery, batches: list[Batch], destination: _Destination) -> None:
+        channel, now_s = destination.channel, self._clock.monotonic()
+        timeout_s = max(_RESPONSE_S_MIN, delivery.deadline_s - now_s)
+        rows = delivery.rows(batches, destination.chain.number)
+        flights: list[Flight] = [_Flight(self, batch, destination.leader_id, now_s, timeout_s) for batch in batches]
+        has_records = any(batch.reference is None for batch in batches)
+        if self._routes.index.table.metadata_version >= BATCH_TABLES_SINCE:
+            for number, row in enumerate(rows):
+                channel.add(row, flights[number], now_s, has_records=has_records)
+        else:
+            sent = list(zip(rows, flights, strict=True))
+            send_as_requests(channel, delivery, sent, timeout_s=timeout_s, has_records=has_records)
+        self._backlog.add(channel, len(batches))
 
     # Waiting
 
@@ -399,13 +422,13 @@ class ProduceSender:
     def _limit_wait(self, delivery: Delivery) -> None:
         if delivery.timer is None:
             left_s = delivery.deadline_s - self._clock.monotonic()
-            delivery.timer = asyncio.get_running_loop().call_later(left_s, self._expire, delivery)
+            delivery.timer = self.loop.call_later(left_s, self._expire, delivery)
 
     def _expire(self, delivery: Delivery) -> None:
         delivery.deadline_s = float("-inf")
         for batch in delivery.batches:
             if batch.turn is not None and batch.turn.chain is None:
-                self._fail(batch, batch.refusal(ErrorCode.request_timed_out))
+                self._fail(batch, failure(ErrorCode.request_timed_out))
 
     def _recompressed(self, batches: list[Batch]) -> None:
         converted: dict[Delivery, list[Batch]] = {}
@@ -450,36 +473,29 @@ class ProduceSender:
 
     # Outcomes
 
-    def _settle(self, response: asyncio.Future[Buffer]) -> None:
-        request = self._in_flight.pop(response)
-        delivery, batches, error = request.delivery, request.batches, response.exception()
-        if isinstance(error, RequestFailedError):
-            for batch in batches:
-                self._handle_result(batch, batch.refusal(error.error_code, str(error)), request.leader_id)
-        elif error is not None:
-            self._handle_silence(batches, error)
-        elif len(batches) == len(delivery.batches) and not response.result()[0] & _ERROR_FLAG:
-            for batch in batches:
-                self._complete(batch)
-            delivery.respond(response.result())
+    def _settle(self, batch: Batch, leader_id: LeaderId, outcome: BatchResult | BaseException) -> None:
+        if isinstance(outcome, BatchResult):
+            if outcome.error_code is NO_ERROR:
+                self._complete(batch, outcome)
+            else:
+                self._handle_error(batch, outcome, leader_id)
+        elif isinstance(outcome, RequestFailedError):
+            self._handle_error(batch, failure(outcome.error_code, str(outcome)), leader_id)
         else:
-            for batch, result in zip(batches, delivery.results(batches, response.result()), strict=True):
-                self._handle_result(batch, result, request.leader_id)
+            self._handle_silence(batch, outcome)
         if self._ready:
             self._send_ready()
 
-    def _handle_silence(self, batches: list[Batch], error: BaseException) -> None:
-        """Resend or fail the batches of a request that has timed out, or whose connection was lost."""
+    def _handle_silence(self, batch: Batch, error: BaseException) -> None:
+        """Resend or fail a batch that has timed out, or whose connection was lost."""
         is_lost = isinstance(error, StaleRouteError)
-        has_failed = False
-        for batch in batches:
-            batch.may_be_written |= not is_lost or isinstance(error, UnansweredError)
-            if not (is_lost and (_is_idempotent(batch) or not batch.may_be_written) and self._resend(batch)):
-                has_failed = True
-                self._fail(batch, batch.refusal(ErrorCode.not_leader_or_follower))
-        self._metrics.failures += has_failed
+        batch.may_be_written |= not is_lost or isinstance(error, UnansweredError)
+        if not (is_lost and (_is_idempotent(batch) or not batch.may_be_written) and self._resend(batch)):
+            self._metrics.failures += not batch.delivery.has_failed
+            batch.delivery.has_failed = True
+            self._fail(batch, failure(ErrorCode.not_leader_or_follower))
 
-    def _handle_result(self, batch: Batch, result: PartitionProduceResponse, leader_id: LeaderId) -> None:
+    def _handle_error(self, batch: Batch, result: BatchResult, leader_id: LeaderId) -> None:
         if result.error_code is ErrorCode.not_leader_or_follower and batch.moved_from is None:
             batch.moved_from = leader_id
             if self._successor(batch) is not None and self._resend(batch):
@@ -492,8 +508,7 @@ class ProduceSender:
             if is_first and result.error_code is ErrorCode.not_leader_or_follower and self.give_back is not None:
                 self.give_back()
         else:
-            self._complete(batch)
-            _set_result(batch, result)
+            self._complete(batch, result)
 
     def _resend_after_move(self, batch: Batch, leader_id: LeaderId) -> bool:
         """Keep a batch without idempotence that ``leader_id`` has rejected during a move, or return False."""
@@ -521,7 +536,7 @@ class ProduceSender:
         return True
 
     def _await_move(self, move: _Move) -> None:
-        asyncio.get_running_loop().call_later(_MOVE_POLL_S, self._check_move, move)
+        self.loop.call_later(_MOVE_POLL_S, self._check_move, move)
 
     def _check_move(self, move: _Move) -> None:
         now_s, topic = self._clock.monotonic(), self._router.topic_by_id(move.topic.topic_id)
@@ -544,7 +559,7 @@ class ProduceSender:
         self._mark_next(turn)
         return True
 
-    def _complete(self, batch: Batch) -> None:
+    def _complete(self, batch: Batch, result: BatchResult) -> None:
         turn = batch.turn
         batch.leave_order()
         assert turn is not None
@@ -553,8 +568,9 @@ class ProduceSender:
             self._outages.succeeded(turn.partition)
         self._mark_next(turn)
         self._last_completed = max(self._last_completed, turn.request)
+        _set_result(batch, result)
 
-    def _fail(self, batch: Batch, result: PartitionProduceResponse) -> None:
+    def _fail(self, batch: Batch, result: BatchResult) -> None:
         """Give a batch a retriable error, and with it the unsent batches that would overtake its retry."""
         turn = batch.turn
         assert turn is not None
@@ -563,10 +579,14 @@ class ProduceSender:
         behind = self._order.fail(turn)
         _set_failure(batch, result)
         for later in behind:
-            refusal = later.batch.refusal(EARLIER_BATCH_FAILED.error_code, EARLIER_BATCH_FAILED.message)
+            refusal = failure(EARLIER_BATCH_FAILED.error_code, EARLIER_BATCH_FAILED.message)
             _set_failure(later.batch, refusal)
         if turn.chain is not None:
             self._mark_next(turn)
+
+
+def _arrival(turn: Turn[Batch]) -> int:
+    return turn.number
 
 
 def _is_idempotent(batch: Batch) -> bool:
@@ -580,12 +600,12 @@ def _is_moving(topic: TopicRoute | None, index: int) -> bool:
     return route.moving_to is not None or (route.moving_from is not None and not route.adopted)
 
 
-def _set_failure(batch: Batch, result: PartitionProduceResponse) -> None:
+def _set_failure(batch: Batch, result: BatchResult) -> None:
     batch.leave_order()
-    _set_result(batch, batch.refusal(ErrorCode.request_timed_out) if batch.may_be_written else result)
+    _set_result(batch, failure(ErrorCode.request_timed_out) if batch.may_be_written else result)
 
 
-def _set_result(batch: Batch, result: PartitionProduceResponse) -> None:
+def _set_result(batch: Batch, result: BatchResult) -> None:
     batch.result = result
     delivery = batch.delivery
     delivery.open_batches -= 1

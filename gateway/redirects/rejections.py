@@ -6,10 +6,10 @@ from typing import Final
 
 from kio.schema.errors import ErrorCode
 
-from raylog.gateway.producers.delivery import named_topic
 from raylog.protocol.frame_memory import SIZE_BYTES
 from raylog.protocol.gather import Part, in_memory
 from raylog.protocol.kafka.records import PartitionProduceResponse, ProduceResponse, TopicKey, TopicProduceResponse
+from raylog.protocol.produce_results import named_topic
 from raylog.protocol.refusals import refusal
 from raylog.protocol.topic_produce import ProducePart, TopicProduce
 from raylog.protocol.values import NO_THROTTLE

@@ -126,9 +126,9 @@ class LeaderMetrics:
         self._request_sizes: defaultdict[int, int] = defaultdict(int)
         self._error_counts: defaultdict[tuple[int, str], int] = defaultdict(int)
 
-    def request(self, api_key: int, size_bytes: int) -> None:
-        self.total_requests += 1
-        self._request_counts[api_key] += 1
+    def request(self, api_key: int, size_bytes: int, count: int = 1) -> None:
+        self.total_requests += count
+        self._request_counts[api_key] += count
         self._request_sizes[api_key] += size_bytes
 
     def error(self, api_key: int, error_name: str) -> None:

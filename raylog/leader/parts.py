@@ -137,7 +137,7 @@ class LeaderParts:
             coordinators=self.coordinators,
             links=self.links,
         )
-        self.listener = Listener(environment, context, served_apis())
+        self.listener = Listener(environment, context, served_apis(), context.write.produce)
         self._open_recovered(recovered)
 
     def may_stop(self, version: int) -> bool:

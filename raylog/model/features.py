@@ -44,6 +44,8 @@ CUTS_SINCE: Final = 15
 that keep its batches in order across brokers."""
 RELAY_SINCE: Final = 15
 """The first version in which gateways offer the relay. Earlier leaders would take the offer for a malformed request."""
+BATCH_TABLES_SINCE: Final = 15
+"""The first version in which gateways send their clients' batches to leaders in shared tables."""
 
 FEATURES_BY_VERSION: Final = {
     6: "manual replica assignments, replication factors, per-broker settings, client metrics subscriptions",
@@ -58,7 +60,8 @@ FEATURES_BY_VERSION: Final = {
     "backups that know the retention defaults of the configuration file",
     14: "partner brokers, which balance the gateways and keep the requests per byte constant as the cluster grows; "
     "upsert tables and raylog.table.transform",
-    15: "the relay between zones, and redirects for producers with a backlog, so that added nodes relieve an overload",
+    15: "the relay between zones; redirects for producers with a backlog, so that added nodes relieve an overload; "
+    "less CPU time for small batches",
 }
 """The features that each metadata version introduces."""
 

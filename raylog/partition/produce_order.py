@@ -163,6 +163,9 @@ class SendOrder(Generic[T]):
     def unsent(self) -> list[Turn[T]]:
         return [turn for queue in self._queues.values() for _, turn in queue.unsent]
 
+    def sent(self) -> list[Turn[T]]:
+        return [turn for queue in self._queues.values() for turn in queue.sent]
+
     def send(self, turn: Turn[T], chain: Chain) -> bool:
         """Put the ``next`` batch in flight. Return False if it must wait for batches in another chain."""
         queue = self._queues[turn.partition]

@@ -22,6 +22,7 @@ from raylog.model.settings.topic_config import TopicConfig
 from raylog.protocol.batch import BatchHeader, read_header
 from raylog.protocol.batch_checks import RecordsError, validate, validate_records
 from raylog.protocol.kafka.records import PartitionProduceData, ProduceRequest, ProduceResponse, TopicKey, topic_key
+from raylog.protocol.produce_results import failure
 from raylog.protocol.recompression import CODECS
 from raylog.protocol.timeouts import leader_timeout_ms
 from raylog.protocol.topic_produce import ProducePart, TopicProduce
@@ -29,6 +30,7 @@ from raylog.protocol.values import to_ms
 
 _INLINE_BYTES_MAX: Final = 1 << 20
 """How many uncompressed bytes of a request are validated on the event loop. Further batches go to a thread."""
+_NO_TRANSACTIONAL_ID: Final = "Transactional Id authorization failed."
 
 
 def deliver(
@@ -52,7 +54,9 @@ class _Intake:
         self._services = context.services
         self._router = context.services.leaders.router
         self._sender = context.client.begin_produce()
-        self._delivery = Delivery(context.head, context.frame, acks, leader_timeout_ms(timeout_ms), transactional_id)
+        self._delivery = Delivery(
+            context.head, context.frame, acks, leader_timeout_ms(timeout_ms), transactional_id, self._sender.loop
+        )
         self._delivery.is_unchanged &= self._delivery.timeout_ms == timeout_ms
         self._now_ms = context.services.clock.wall_ms()
         self._is_remote: dict[LeaderId, bool] = {}
@@ -72,7 +76,7 @@ class _Intake:
         elif route.internal:  # only coordinators may write here, as they must parse every record
             message = AUDIT_PROTECTED if route.name == AUDIT_TOPIC else None
             for batch in batches:
-                batch.result = batch.refusal(ErrorCode.invalid_topic_exception, message)
+                batch.result = failure(ErrorCode.invalid_topic_exception, message)
         else:
             self._add_batches(route, batches)
 
@@ -86,7 +90,7 @@ class _Intake:
         now_s = self._services.clock.monotonic()
         self._services.producer_lag.received(now_s, self._sender, self._newest_ms, len(self._context.frame))
         if self._transactional and self._delivery.acks:
-            name, presence = self._delivery.transactional_id, self._context.client.presence
+            name, presence = self._delivery.transactional_id or "", self._context.client.presence
             self._services.transaction_waits.measure_produce(name, self._transactional, response, presence)
         self._sender.submit(self._delivery)
         for leader_id in self._is_remote:
@@ -114,10 +118,10 @@ class _Intake:
             try:
                 header, needs_thread = self._validate(batch, settings, codec)
             except RecordsError as refused:
-                batch.result = batch.refusal(refused.error_code, str(refused))
+                batch.result = failure(refused.error_code, str(refused))
                 continue
             if header.transactional and self._delivery.transactional_id is None:  # it would bypass that id's ACLs
-                batch.result = batch.refusal(ErrorCode.transactional_id_authorization_failed)
+                batch.result = failure(ErrorCode.transactional_id_authorization_failed, _NO_TRANSACTIONAL_ID)
                 continue
             redirect = redirector.check_batch(self._sender, route.name, batch, header=header)
             if not self._sender.admit(batch, header, redirect):
@@ -146,7 +150,7 @@ class _Intake:
         try:
             header = read_header(batch.records)
         except CorruptError:
-            batch.result = batch.refusal(error)
+            batch.result = failure(error)
         else:
             self._sender.admit(batch, header, error)
 

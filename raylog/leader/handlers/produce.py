@@ -3,8 +3,9 @@
 from raylog.leader.context import LeaderContext
 from raylog.leader.requests.call import Call
 from raylog.leader.requests.registry import handles
+from raylog.leader.write.kafka_produce import serve_request
 
 
 @handles(0, 3, 13)
 def produce(leader: LeaderContext, call: Call) -> None:
-    leader.write.produce.serve(call)
+    serve_request(call, leader.write.produce.serve)

@@ -20,7 +20,7 @@ from kio.schema.errors import ErrorCode
 
 from raylog.leader.links.linked import LinkedPartition
 from raylog.leader.partitions.hosted import HostedPartition
-from raylog.leader.requests.call import Call
+from raylog.leader.requests.batch_call import BatchCall
 from raylog.leader.write.produce import SEQUENCE_CHANGED_BY_FAILBACK
 from raylog.model.ids import TopicId
 from raylog.model.runtime.buffers import Buffer
@@ -63,7 +63,7 @@ UNKNOWN: Final = Rejected(
 class Batch:
     """A producer's batch for a linked partition, from its arrival until the producer gets a response."""
 
-    call: Call
+    call: BatchCall
     hosted: HostedPartition
     place: Place
     records: Buffer
@@ -198,7 +198,7 @@ class PartitionWrites:
         """
         while self._waiting and not self.is_leaving and not self._could_overtake(self._waiting[0]):
             batch = self._waiting[0]
-            if not batch.has_responded and (refusal := batch.call.refusal(batch.place)) is not None:
+            if not batch.has_responded and (refusal := batch.call.refusal()) is not None:
                 batch.respond(refusal)
             elif not batch.has_responded and self._lacks_earlier(batch):
                 batch.respond(RETRY_EARLIER_BATCH)

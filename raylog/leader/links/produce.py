@@ -30,7 +30,6 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from enum import Enum, auto
-from functools import partial
 from typing import Final
 
 from kio.schema.errors import ErrorCode
@@ -42,13 +41,10 @@ from raylog.leader.links.partition_writes import UNKNOWN, Batch, Hold, OrderKey,
 from raylog.leader.links.sender import Sender
 from raylog.leader.links.transactions import LinkedTransactions
 from raylog.leader.partitions.hosted import HostedPartition
-from raylog.leader.requests.call import Call
+from raylog.leader.requests.batch_call import BatchCall
 from raylog.leader.sources import Sources
 from raylog.leader.tasks import Tasks
-from raylog.leader.write.produce_answers import (
-    partition_response,
-    produce_response,
-)
+from raylog.leader.write.produce import batch_result
 from raylog.leader.write.write_path import WritePath
 from raylog.model.errors import CorruptError
 from raylog.model.ids import TopicPartition
@@ -57,10 +53,7 @@ from raylog.model.standby import PRIMARY_LINK, READ_ONLY, Stage
 from raylog.partition.outcomes import NO_TIMESTAMP_MS, AppendOutcome, Duplicate, Rejected
 from raylog.partition.produce_order import RETRY_EARLIER_BATCH
 from raylog.protocol.batch import BatchHeader, read_header, with_producer
-from raylog.protocol.kafka.records import PartitionProduceResponse, ProduceRequest, TopicKey, topic_key
 from raylog.protocol.markers import EndMarker
-from raylog.protocol.topic_produce import TopicProduce
-from raylog.protocol.values import to_ms
 from raylog.storage.reference import is_reference
 
 _SWEEP_S: Final = 0.25
@@ -263,49 +256,22 @@ class LinkedProduce:
 
     # Requests
 
-    def take(self, call: Call) -> bool:
-        """Handle a Produce request if any of its partitions is linked or is paused for a failback. Return whether the
-        request was handled. If not, the caller must serve it.
-
-        Batches for linked partitions are forwarded to the source cluster. Batches for ordinary partitions in the same
-        request are appended locally, without waiting for the others.
-        """
-        request: ProduceRequest | TopicProduce = call.request
-        parts: list[tuple[Place, Buffer]]
-        if isinstance(request, TopicProduce):
-            shape = request.shape
-            parts = [((shape.topic, part.index), part.records) for part in request.parts]
-            timeout_s, transactional_id, is_silent = shape.timeout_s, None, False
-        else:
-            parts = [
-                ((topic_key(topic.name, topic.topic_id), part.index), part.records or b"")
-                for topic in request.topic_data
-                for part in topic.partition_data
-            ]
-            timeout_s, transactional_id = to_ms(request.timeout) / 1000, request.transactional_id
-            is_silent = request.acks == 0
-        if not any(place in self._found for place, _ in parts):
+    def take(self, call: BatchCall) -> bool:
+        """Handle a batch if its partition is linked or is paused for a failback. Otherwise, return False."""
+        place, row = call.place, call.row
+        found = self._found.get(place)
+        if found is None:
             return False
-        response = _Response(call, 0 if is_silent else len(parts))
-        deadline_s = self._clock.monotonic() + timeout_s
-        for place, records in parts:
-            found = self._found.get(place)
-            if found is None:
-                hosted, outcome = self._write.produce.append_part(call, *place, records)
-                self._when_durable(partial(response.add, place, hosted), outcome)
-                continue
-            header = call.refusal(place) or self._validate(records, transactional_id)
-            if isinstance(header, Rejected):
-                response.add(place, found.hosted, self._write.produce.finalise_rejection(call, place, header))
-                continue
-            respond = partial(self._record_outcome, response)
-            name = transactional_id if header.transactional else None
-            batch = Batch(
-                call, found.hosted, place, records, header, respond, deadline_s, name, (place, header.producer_id)
-            )
-            self._batches[batch] = None
-            self._bytes += header.size_bytes
-            self._serve(batch)
+        header = call.refusal() or self._validate(row.records, row.transactional_id)
+        if isinstance(header, Rejected):
+            call.respond(batch_result(found.hosted, self._write.produce.finalise_rejection(call, header)))
+            return True
+        deadline_s = self._clock.monotonic() + row.timeout_ms / 1000
+        name, key = row.transactional_id if header.transactional else None, (place, header.producer_id)
+        batch = Batch(call, found.hosted, place, row.records, header, self._record_outcome, deadline_s, name, key)
+        self._batches[batch] = None
+        self._bytes += header.size_bytes
+        self._serve(batch)
         if self._sweep is None:
             self._sweep = asyncio.get_running_loop().call_later(_SWEEP_S, self._expire)
         return True
@@ -423,9 +389,9 @@ class LinkedProduce:
     def _append(self, batch: Batch) -> None:
         hosted = batch.hosted
         if hosted.is_serving:
-            outcome = batch.call.refusal(batch.place) or self._write.produce.append(batch.call, hosted, batch.records)
+            outcome = batch.call.refusal() or self._write.produce.append(batch.call, hosted, batch.records)
             if isinstance(outcome, Rejected):
-                batch.call.record_rejection(batch.place, outcome)
+                batch.call.record_rejection(outcome)
             self._when_durable(batch.respond, outcome)
         else:
             batch.respond(_MOVED)
@@ -437,15 +403,15 @@ class LinkedProduce:
 
         self._write.acks.wait(self._write.appender.last_lsn, 0).add_done_callback(durable)
 
-    def _record_outcome(self, response: "_Response", batch: Batch, outcome: AppendOutcome) -> None:
+    def _record_outcome(self, batch: Batch, outcome: AppendOutcome) -> None:
         del self._batches[batch]
         self._bytes -= batch.header.size_bytes
         if isinstance(outcome, Rejected):
             is_gap = outcome.error_code is ErrorCode.out_of_order_sequence_number
             if is_gap and self._write.produce.doubts_gap(batch.call, batch.hosted, batch.header):
                 outcome = RETRY_EARLIER_BATCH
-            self._write.produce.finalise_rejection(batch.call, batch.place, outcome)
-        response.add(batch.place, batch.hosted, outcome)
+            self._write.produce.finalise_rejection(batch.call, outcome)
+        batch.call.respond(batch_result(batch.hosted, outcome))
 
     def _expire(self) -> None:
         """Fail the batches that have timed out, along with later waiting batches that would otherwise overtake them."""
@@ -462,24 +428,6 @@ class LinkedProduce:
         self.retry_waiting()
         if self._batches:
             self._sweep = asyncio.get_running_loop().call_later(_SWEEP_S, self._expire)
-
-
-class _Response:
-    """Collects a Produce response, and sends it once every partition has an outcome."""
-
-    def __init__(self, call: Call, awaited: int) -> None:
-        """Start collecting the response to the Produce request ``call``. ``awaited`` is the number of partitions whose
-        results it needs, or 0 if the producer wants no response (acks=0)."""
-        self._call = call
-        self._awaited = awaited
-        self._topics: dict[TopicKey, list[PartitionProduceResponse]] = {}
-
-    def add(self, place: Place, hosted: HostedPartition | None, outcome: AppendOutcome) -> None:
-        topic, number = place
-        self._topics.setdefault(topic, []).append(partition_response(number, hosted, outcome))
-        self._awaited -= 1
-        if not self._awaited:
-            self._call.respond(produce_response(self._topics.items()))
 
 
 def _places(hosted: HostedPartition) -> tuple[Place, Place]:

@@ -1,17 +1,12 @@
 """Pairs a decoded request with its connection, so that a handler can respond at any later time."""
 
 import asyncio
-from collections.abc import Mapping
 from typing import Any, Protocol
 
 from kio.static.protocol import Payload
 
-from raylog.model.ids import TopicPartition
-from raylog.partition.outcomes import Rejected
-from raylog.partition.produce_order import EARLIER_BATCH_FAILED, AppendOrder
-from raylog.protocol.batch import BatchHeader
+from raylog.partition.produce_order import AppendOrder
 from raylog.protocol.fetch_codec import FetchResults
-from raylog.protocol.kafka.records import TopicKey
 from raylog.protocol.wire import RequestHead
 
 
@@ -40,7 +35,7 @@ class Responder(Protocol):
 class Call:
     """One request in progress. ``head`` is its header, and ``request`` the result of ``read_leader_request``."""
 
-    __slots__ = ("chain", "connection", "head", "number", "refused", "request", "size_bytes")
+    __slots__ = ("chain", "connection", "head", "number", "request", "size_bytes")
 
     def __init__(
         self, connection: Responder, head: RequestHead, request: Any, size_bytes: int, number: int, chain: int
@@ -54,23 +49,6 @@ class Call:
         """The request's position among those of its connection."""
         self.chain = chain
         """For Produce, the number of the request's chain (``raylog.partition.produce_order``)."""
-        self.refused: Mapping[tuple[TopicKey, int], Rejected] | None = None
-        """For Produce, the partitions that were already rejected and their errors, by topic name or id and partition
-        number."""
-
-    def refusal(self, place: tuple[TopicKey, int]) -> Rejected | None:
-        """For Produce, return the error for a partition whose batch must not be appended, whatever it contains."""
-        if self.connection.order.follows_rejection(self.chain, self.number, place):
-            return EARLIER_BATCH_FAILED
-        return None if self.refused is None else self.refused.get(place)
-
-    def admit_unknown(self, partition: TopicPartition, header: BatchHeader) -> bool:
-        """For Produce, return whether a producer for which the partition has no state may start with this batch."""
-        return self.connection.order.admit_unknown(partition, header.sequenced, self.head.api_version)
-
-    def record_rejection(self, place: tuple[TopicKey, int], rejected: Rejected) -> None:
-        """For Produce, keep the batches behind a rejected one from overtaking its retry."""
-        self.connection.order.record_rejection(self.chain, self.number, place, rejected.error_code)
 
     def respond(self, response: Payload | FetchResults | bytes) -> None:
         """Send a response object or an encoded frame. Handlers use this when they do not return the response."""

@@ -21,6 +21,7 @@ from kio.schema.errors import ErrorCode
 from kio.static.protocol import Payload
 
 from raylog.leader.environment import Environment
+from raylog.leader.requests.batch_call import BatchCall, BatchServer
 from raylog.leader.requests.call import Call
 from raylog.leader.requests.registry import LeaderApi
 from raylog.model.errors import FencedError, InvalidError
@@ -41,13 +42,16 @@ from raylog.protocol.internal.connection import (
     OFFER_BIT,
     PLAN_BIT,
     Origin,
+    RequestFailedError,
     decode_chain,
     decode_origin,
     encode_failure,
     has_error,
 )
 from raylog.protocol.internal.requests import read_leader_request
+from raylog.protocol.internal.writes import ResultTable, decode_batches, is_batch_table
 from raylog.protocol.node_listener import NodeListener, OtherNodes
+from raylog.protocol.produce_results import BatchResult, failure
 from raylog.protocol.relay.connection import RelayingProtocol
 from raylog.protocol.relay.messages import is_relay_frame
 from raylog.protocol.topic_produce import PRODUCE, ProduceRecogniser, ProduceShapes
@@ -56,6 +60,8 @@ from raylog.protocol.wire import RequestHead, api_name, encode_response, request
 
 _CLOSE_S_MAX: Final = 2.0
 _FETCH: Final = 1
+_RESULTS_MAX: Final = 1024
+"""The most results in one table, which then fits the gateway's receive buffer."""
 
 
 class LeaderConnection(RelayingProtocol):
@@ -82,6 +88,8 @@ class LeaderConnection(RelayingProtocol):
         self._is_replaced = False
         """Whether the gateway has given up on this connection, and opened another."""
         self.order = AppendOrder()
+        self._results: ResultTable | None = None
+        """The results of this event loop iteration."""
         self._shared: SharedFrames | None = None
         """The shared memory through which a gateway on this machine passes large requests."""
         self.closed: asyncio.Future[None] = self._loop.create_future()
@@ -116,6 +124,9 @@ class LeaderConnection(RelayingProtocol):
             return
         if self.accepts_compressed and is_compressed(frame):
             self.decompress(frame)
+            return
+        if is_batch_table(frame):
+            self._batches_received(frame)
             return
         if len(frame) == CHAIN_FRAME_BYTES and (chain := decode_chain(frame)) is not None:
             self._chain = chain
@@ -157,6 +168,59 @@ class LeaderConnection(RelayingProtocol):
             self.start_compressing()
         self._recogniser.learn(frame, head, request)
         self._serve(api, head, request, len(frame))
+
+    def _batches_received(self, frame: bytes | memoryview) -> None:
+        try:
+            number, rows = decode_batches(frame)
+        except InvalidError as error:
+            self._hang_up("a connection sent a malformed request", error)
+            return
+        self._metrics.request(PRODUCE, len(frame), sum([row.starts_request for row in rows]))
+        report = self._add_result
+        for row in rows:
+            self._requests += row.starts_request
+            if not self.is_closed:
+                self._serve_batch(BatchCall(self, row, self._requests, number, report))
+            number += 1
+
+    def _serve_batch(self, call: BatchCall) -> None:
+        code = None
+        if call.size_bytes > self._request_bytes_max:
+            reason = f"The batch has {call.size_bytes} bytes: raise the limit leader.frame_bytes_max."
+            self._environment.logger.warning("a request was rejected", extra=fields(api="Produce", reason=reason))
+            code = ErrorCode.message_too_large
+        else:
+            try:
+                self._listener.batches.serve(call)
+            except (AssertionError, FencedError) as error:
+                self._stop_after(error)
+            except Exception:  # any other error fails only this batch
+                self._environment.logger.exception(
+                    "a request failed", extra=fields(api="Produce", topic=call.row.topic)
+                )
+                code = ErrorCode.unknown_server_error
+        if code is not None:
+            self._metrics.error(PRODUCE, code.name)
+            call.respond(failure(code, str(RequestFailedError(code))))
+
+    def _add_result(self, number: int, result: BatchResult) -> None:
+        if self.is_closed or self._listener.is_stopped:
+            return
+        if self._results is None:
+            self._results = ResultTable(number)
+            self._loop.call_soon(self._send)
+        self._results.add(number, result)
+        if self._results.count >= _RESULTS_MAX:
+            self._send()
+
+    def _send(self) -> None:
+        results, self._results = self._results, None
+        if results is not None and not self.is_compressing:
+            self.write_now((results.encode(),))
+            return
+        if results is not None:
+            self.write_compressed((results.encode(),))
+        super()._send()
 
     def _identify(self, origin: Origin) -> None:
         """Fence all but the newest of the sender's connections."""
@@ -260,17 +324,19 @@ class LeaderConnection(RelayingProtocol):
                 self.respond(call.head, response)
 
     def _failed(self, head: RequestHead, error: Exception) -> None:
-        if isinstance(error, AssertionError):
-            self._environment.fail(error)
-            self.abort()
-        elif isinstance(error, FencedError):
-            self.abort()
+        if isinstance(error, AssertionError | FencedError):
+            self._stop_after(error)
         elif isinstance(error, InvalidError):
             self._reject(head, str(error))
         else:
             about = fields(api=api_name(head.api_key), correlation_id=head.correlation_id, client=head.client_id or "")
             self._environment.logger.error("a request failed", exc_info=error, extra=about)
             self._respond_failure(head, ErrorCode.unknown_server_error)
+
+    def _stop_after(self, error: Exception) -> None:
+        if isinstance(error, AssertionError):
+            self._environment.fail(error)
+        self.abort()
 
     def _reject(self, head: RequestHead, reason: str, code: ErrorCode = ErrorCode.unknown_server_error) -> None:
         about = fields(api=api_name(head.api_key), client=head.client_id or "", reason=reason)
@@ -296,12 +362,15 @@ class LeaderConnection(RelayingProtocol):
 class Listener:
     """A leader's Unix socket and TCP servers, with their connections."""
 
-    def __init__(self, environment: Environment, leader: Any, apis: Mapping[int, LeaderApi]) -> None:
+    def __init__(
+        self, environment: Environment, leader: Any, apis: Mapping[int, LeaderApi], batches: BatchServer
+    ) -> None:
         """Create a listener that dispatches requests to the handlers in ``apis``, by API key. ``leader`` holds the
         leader's components, and is passed to every handler."""
         self.environment = environment
         self.leader = leader
         self.apis = apis
+        self.batches = batches
         self.connections: dict[LeaderConnection, None] = {}
         """The open connections. The dict serves as an ordered set, so that they close in a deterministic order."""
         self.produce_shapes = ProduceShapes()

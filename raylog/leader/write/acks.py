@@ -6,7 +6,7 @@ The rules, which uphold invariants 1 and 2 in ARCHITECTURE.md, are:
 - A Produce response is sent only when everything appended before it is durable. That includes errors and duplicates, so
   no response reveals state that a crash could undo.
 - The high watermark advances, making the records visible to consumers, at the same time and no earlier.
-- A request that exceeds its timeout gets REQUEST_TIMED_OUT. Its records stay in the log.
+- A batch that exceeds its timeout gets REQUEST_TIMED_OUT. Its records stay in the log.
 """
 
 import asyncio
@@ -14,30 +14,29 @@ from collections import Counter, deque
 from collections.abc import Callable
 from typing import Final
 
-from kio.static.protocol import Payload
+from kio.schema.errors import ErrorCode
 
 from raylog.leader.metrics import LeaderMetrics
 from raylog.leader.partitions.hosted import HostedPartition
-from raylog.leader.requests.call import Call
+from raylog.leader.requests.batch_call import BatchCall
 from raylog.model.ids import Lsn, TopicPartition
 from raylog.model.runtime.clock import Clock
+from raylog.protocol.produce_results import BatchResult, failure
 
 _SWEEP_SECONDS: Final = 0.25
+_TIMED_OUT: Final = failure(ErrorCode.request_timed_out, "The records did not become durable in time.")
 
 
 class _PendingResponse:
-    """A Produce response that is held until the WAL is durable up to sequence number ``lsn``."""
+    """A batch's result, which is held until the WAL is durable up to sequence number ``lsn``."""
 
-    __slots__ = ("call", "deadline", "lsn", "response", "timed_out")
+    __slots__ = ("call", "deadline", "lsn", "result")
 
-    def __init__(
-        self, lsn: Lsn, call: Call, response: Payload | bytes, deadline: float, timed_out: Callable[[Call], Payload]
-    ) -> None:
+    def __init__(self, lsn: Lsn, call: BatchCall, result: BatchResult, deadline: float) -> None:
         self.lsn = lsn
         self.call = call
-        self.response = response
+        self.result = result
         self.deadline = deadline
-        self.timed_out = timed_out
 
 
 class _Appended:
@@ -84,18 +83,13 @@ class Acks:
         durable."""
         self._appended.append(_Appended(lsn, hosted, end_offset, size_bytes, self._clock.monotonic()))
 
-    def respond_when_durable(
-        self, lsn: Lsn, call: Call, response: Payload | bytes, timeout_s: float, timed_out: Callable[[Call], Payload]
-    ) -> None:
-        """Send a Produce response once the WAL is durable up to sequence number ``lsn``, which must be its newest
-        entry.
-
-        If that takes longer than ``timeout_s``, the response that ``timed_out`` builds is sent instead.
-        """
+    def respond_when_durable(self, lsn: Lsn, call: BatchCall, result: BatchResult) -> None:
+        """Send a batch's result once the WAL is durable up to ``lsn``, which must be its newest entry."""
         if lsn <= self.durable_lsn:
-            call.respond(response)
+            call.respond(result)
             return
-        self._responses.append(_PendingResponse(lsn, call, response, self._clock.monotonic() + timeout_s, timed_out))
+        deadline = self._clock.monotonic() + call.row.timeout_ms / 1000
+        self._responses.append(_PendingResponse(lsn, call, result, deadline))
         if self._sweep is None:
             self._sweep = asyncio.get_running_loop().call_later(_SWEEP_SECONDS, self._expire)
 
@@ -134,7 +128,7 @@ class Acks:
                 future.set_result(result)
         while responses and responses[0].lsn <= lsn:
             pending = responses.popleft()
-            pending.call.respond(pending.response)
+            pending.call.respond(pending.result)
         self._metrics.wal_group_bytes.observe(group_bytes)
         self._metrics.acknowledge_seconds.observe(self._clock.monotonic() - now)
 
@@ -159,6 +153,6 @@ class Acks:
             # Remove them now. During a WAL outage, clients' retries would otherwise pile up in the queue.
             self._responses = deque([pending for pending in self._responses if pending.deadline > now])
         for pending in late:
-            pending.call.respond(pending.timed_out(pending.call))
+            pending.call.respond(_TIMED_OUT)
         if self._responses:
             self._sweep = asyncio.get_running_loop().call_later(_SWEEP_SECONDS, self._expire)

@@ -1,10 +1,10 @@
-"""Applies backpressure to Produce requests when the write buffer, the WAL or the bucket is full.
+"""Applies backpressure to batches when the write buffer, the WAL or the bucket is full.
 
-A request that does not fit waits, and its connection is not read meanwhile. No request is dropped. Requests are
+A batch that does not fit waits, and its connection is not read meanwhile. No batch is dropped. Batches are
 admitted in arrival order, so small ones cannot starve a large one.
 
-A request that references uploads also waits until the leader has read the store's clock, which it needs to check their
-age. Normally this delays only a leader's first such request.
+A reference to an upload also waits until the leader has read the store's clock, which it needs to check the upload's
+age. Normally this delays only a leader's first reference.
 """
 
 import asyncio
@@ -14,10 +14,9 @@ from functools import partial
 from typing import NamedTuple
 
 from raylog.leader.metrics import LeaderMetrics
-from raylog.leader.requests.call import Call
+from raylog.leader.requests.batch_call import BatchCall, Serve
 from raylog.leader.write.append import Appender
 from raylog.model.runtime.clock import Clock
-from raylog.protocol.topic_produce import TopicProduce
 from raylog.storage.reference import is_reference
 from raylog.storage.store_clock import StoreClock
 
@@ -29,21 +28,14 @@ class _Held(NamedTuple):
     needs_store_clock: bool
 
 
-def _has_references(call: Call) -> bool:
-    request = call.request
-    if type(request) is TopicProduce:
-        return any(is_reference(part.records) for part in request.parts)
-    return any(is_reference(part.records) for topic in request.topic_data for part in topic.partition_data)
-
-
-def _paused(call: Call, serve: Callable[[Call], None]) -> Callable[[], None]:
+def _paused(call: BatchCall, serve: Serve) -> Callable[[], None]:
     """Stop reading the call's connection, and return a function that serves the call and resumes reading."""
     call.connection.hold_reading()
-    # A compiled nested function is part of a reference cycle, which would delay freeing the request's memory.
+    # A compiled nested function is part of a reference cycle, which would delay freeing the batch's memory.
     return partial(_serve_late, call, serve)
 
 
-def _serve_late(call: Call, serve: Callable[[Call], None]) -> None:
+def _serve_late(call: BatchCall, serve: Serve) -> None:
     serve(call)
     call.connection.release_reading()
 
@@ -62,27 +54,28 @@ class Admission:
         self._metrics = metrics
         self._held: deque[_Held] = deque()
         self._returned: deque[_Held] = deque()
-        """Requests queued by ``run_again``. They have priority, as they arrived before all of those in ``_held``."""
+        """Batches queued by ``run_again``. They have priority, as they arrived before all of those in ``_held``."""
         self._is_retrying = False
 
     @property
     def held(self) -> int:
-        """The number of requests that are waiting because of backpressure."""
+        """The number of batches that are waiting because of backpressure."""
         return len(self._returned) + len(self._held)
 
-    def run(self, call: Call, serve: Callable[[Call], None]) -> None:
-        """Apply backpressure to a Produce request: call ``serve`` now if there is capacity, or else queue it until
+    def run(self, call: BatchCall, serve: Serve) -> None:
+        """Apply backpressure to a batch: call ``serve`` now if there is capacity, or else queue it until
         there is."""
-        needs_store_clock = self._appender.takes_references and not self._store_clock.is_fresh and _has_references(call)
+        is_uploaded = self._appender.takes_references and is_reference(call.row.records)
+        needs_store_clock = is_uploaded and not self._store_clock.is_fresh
         if not (self._held or self._returned) and self._can_append(call.size_bytes, needs_store_clock):
             serve(call)
             return
         self._hold(self._held, call.size_bytes, _paused(call, serve), needs_store_clock=needs_store_clock)
 
-    def run_again(self, call: Call, serve: Callable[[Call], None]) -> None:
-        """Apply backpressure a second time, to a Produce request that has been waiting for its partition to move here.
+    def run_again(self, call: BatchCall, serve: Serve) -> None:
+        """Apply backpressure a second time, to a batch that has been waiting for its partition to move here.
 
-        ``serve`` is called as soon as there is buffer space. The request has priority over those that are queued for
+        ``serve`` is called as soon as there is buffer space. The batch has priority over those that are queued for
         the first time, since they arrived later.
         """
         if not self._returned and self._appender.has_room(call.size_bytes):
@@ -92,7 +85,7 @@ class Admission:
 
     async def run_internal(self, size_bytes: int, append: Callable[[], None]) -> None:
         """Wait until there is buffer space for ``size_bytes``, and then call ``append``. This applies backpressure to
-        writes that do not come from a producer, such as replicated batches, in the same queue as Produce requests.
+        writes that do not come from a producer, such as replicated batches, in the same queue as theirs.
 
         If the caller is cancelled while waiting, nothing is appended.
         """
@@ -104,20 +97,20 @@ class Admission:
         await done
 
     def recheck_capacity(self) -> None:
-        """Retry the waiting requests, and flush if the WAL is full. Call this periodically, since another process may
+        """Retry the waiting batches, and flush if the WAL is full. Call this periodically, since another process may
         free disk space."""
         self.retry()
         if queue := self._returned or self._held:
             self._appender.make_room(queue[0].size_bytes)
 
     def retry(self) -> None:
-        """Serve queued Produce requests in order, until one still has to wait.
+        """Serve queued batches in order, until one still has to wait.
 
         This is called when buffer space is freed. It is also called once the object store's current time is known,
-        which is needed to check the age of the uploads that a request references.
+        which is needed to check the age of referenced uploads.
         """
         if self._is_retrying:
-            return  # re-entrant call: a resumed connection can deliver its next request synchronously
+            return  # re-entrant call: a resumed connection can deliver its next batch synchronously
         self._is_retrying = True
         try:
             while queue := self._returned or self._held:
@@ -141,6 +134,6 @@ class Admission:
         queue.append(_Held(size_bytes, serve, self._clock.monotonic(), needs_store_clock))
 
     def stop(self) -> None:
-        """Discard all waiting requests. The listener drops their connections."""
+        """Discard all waiting batches. The listener drops their connections."""
         self._returned.clear()
         self._held.clear()

@@ -1,34 +1,27 @@
-"""Serves Produce requests. The gateway has already validated the batches, so only checks that need the log remain.
+"""Serves produced batches. The gateway has already validated them, so only checks that need the log remain.
 
-- Offsets are assigned in request order, before ``serve`` returns, unless the request has to wait.
-- The response is sent once everything appended before it is durable in the WAL, even for errors and duplicates. acks=1
+- Offsets are assigned in arrival order, before ``serve`` returns, unless the batch has to wait.
+- The result is sent once everything appended before it is durable in the WAL, even for errors and duplicates. acks=1
   and acks=-1 are equivalent.
-- A request waits first for capacity (``admission``), then for partitions that are moving to this leader
-  (``takeover_queue``). A transactional request also waits until its coordinator has confirmed the partitions
+- A batch waits first for capacity (``admission``), then for its partition if that is moving to this leader
+  (``takeover_queue``). A transactional one also waits until its coordinator has confirmed the partition
   (``transaction_admission``).
 - No batch overtakes the retry of a rejected one (``raylog.partition.produce_order``).
-- Producers never append directly to a linked partition. The ``divert`` hook takes over requests that include one.
+- Producers never append directly to a linked partition. The ``divert`` hook takes over their batches.
 - Instead of a batch, a gateway may send a reference to a batch that it has uploaded (``raylog.storage.reference``).
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from typing import Final
 
 from kio.schema.errors import ErrorCode
 
 from raylog.leader.environment import Environment
 from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions
-from raylog.leader.requests.call import Call
+from raylog.leader.requests.batch_call import BatchCall, Serve
 from raylog.leader.write.acks import Acks
 from raylog.leader.write.admission import Admission
 from raylog.leader.write.append import Appender
-from raylog.leader.write.produce_answers import (
-    ProduceResponses,
-    partition_response,
-    partitions_of,
-    produce_response,
-    timed_out,
-)
 from raylog.leader.write.takeover_queue import TakeoverQueue
 from raylog.leader.write.transaction_admission import TransactionAdmission
 from raylog.model.errors import CorruptError
@@ -36,9 +29,8 @@ from raylog.model.runtime.buffers import Buffer
 from raylog.partition.outcomes import AppendOutcome, Rejected
 from raylog.partition.produce_order import RETRY_EARLIER_BATCH
 from raylog.protocol.batch import BatchHeader, list_headers
-from raylog.protocol.kafka.records import PartitionProduceData, ProduceRequest, ProduceResponse, TopicKey, topic_key
-from raylog.protocol.topic_produce import PRODUCE, ProducePart, TopicProduce
-from raylog.protocol.values import to_ms
+from raylog.protocol.produce_results import BatchResult, failure
+from raylog.protocol.topic_produce import PRODUCE
 from raylog.storage.reference import decode_reference, is_reference
 
 SEQUENCE_CHANGED_BY_FAILBACK: Final = Rejected(
@@ -71,91 +63,39 @@ class ProduceRequests:
         self._transaction_admission = transaction_admission
         self._appender = appender
         self._acks = acks
-        self._responses = ProduceResponses()
-        self.divert: Callable[[Call], bool] | None = None
-        """A hook that handles requests for linked partitions, and returns whether it took the request. None while there
+        self._on_admitted: Serve = self._admitted
+        self.divert: Callable[[BatchCall], bool] | None = None
+        """A hook that handles batches for linked partitions, and returns whether it took the batch. None while there
         are no such partitions."""
 
-    def serve(self, call: Call) -> None:
-        """Handle a Produce request: append its batches, and respond once they are durable. The request may first have
-        to wait for buffer space, a partition move or its transaction coordinator."""
-        self._admission.run(call, self._admitted)
+    def serve(self, call: BatchCall) -> None:
+        """Append a batch, and respond once it is durable."""
+        self._admission.run(call, self._on_admitted)
 
-    def _resume(self, call: Call) -> None:
+    def _resume(self, call: BatchCall) -> None:
         self._admission.run_again(call, self._verify_and_append)
 
-    def _admitted(self, call: Call) -> None:
-        """Append the batches of a Produce request for which there is now buffer space. The request first waits for any
-        of its partitions that are moving to this leader and, if it is transactional, for its coordinator."""
-        if self._takeover_queue.is_active and self._takeover_queue.hold(call, self._resume, partitions_of(call)):
-            return
-        self._verify_and_append(call)
+    def _admitted(self, call: BatchCall) -> None:
+        if not (self._takeover_queue.is_active and self._takeover_queue.hold(call, self._resume)):
+            self._verify_and_append(call)
 
-    def _verify_and_append(self, call: Call) -> None:
-        """Append a Produce request's batches. A transactional request first waits until its coordinator has confirmed
-        that the partitions are part of the transaction."""
-        request: ProduceRequest | TopicProduce = call.request
-        if not isinstance(request, TopicProduce) and request.transactional_id is not None:
-            self._transaction_admission.run(call, self.append_all)
-            return
-        self.append_all(call)
+    def _verify_and_append(self, call: BatchCall) -> None:
+        if call.row.transactional_id is None:
+            self._append_and_respond(call)
+        else:
+            self._transaction_admission.run(call, self._append_and_respond)
 
-    def append_all(self, call: Call) -> None:
-        """Append all batches of a Produce request now, and schedule its response for when they are durable (unless
-        acks=0).
-
-        A request that includes a linked partition is instead passed to the code that forwards writes to the source
-        cluster.
-        """
+    def _append_and_respond(self, call: BatchCall) -> None:
         if self.divert is not None and self.divert(call):
             return
-        request: ProduceRequest | TopicProduce = call.request
-        if isinstance(request, TopicProduce):
-            shape = request.shape
-            response = self._append_parts(call, shape.topic, request.parts)
-            self._acks.respond_when_durable(self._appender.last_lsn, call, response, shape.timeout_s, timed_out)
-            return
-        topics = request.topic_data
-        if len(topics) == 1:
-            response = self._append_parts(call, topic_key(topics[0].name, topics[0].topic_id), topics[0].partition_data)
-        else:
-            response = self._append_each(call, request)
-        if request.acks != 0:
-            timeout_s = to_ms(request.timeout) / 1000
-            self._acks.respond_when_durable(self._appender.last_lsn, call, response, timeout_s, timed_out)
+        row = call.row
+        hosted = self._partitions.of_topic(row.topic if isinstance(row.topic, str) else row.topic.int).get(row.index)
+        outcome = _NOT_LED if hosted is None else call.refusal() or self.append(call, hosted, row.records)
+        if type(outcome) is Rejected:
+            self.finalise_rejection(call, outcome)
+        self._acks.respond_when_durable(self._appender.last_lsn, call, batch_result(hosted, outcome))
 
-    def _append_parts(
-        self, call: Call, topic: TopicKey, parts: Iterable[ProducePart | PartitionProduceData]
-    ) -> ProduceResponse | bytes:
-        """Append the batches of a single-topic request, and return the response."""
-        outcomes = []
-        for part in parts:
-            hosted, outcome = self.append_part(call, topic, part.index, part.records)
-            outcomes.append((part.index, hosted, outcome))
-        return self._responses.of_topic(call, topic, outcomes)
-
-    def _append_each(self, call: Call, request: ProduceRequest) -> ProduceResponse:
-        topics = []
-        for topic in request.topic_data:
-            key = topic_key(topic.name, topic.topic_id)
-            responses = []
-            for part in topic.partition_data:
-                hosted, outcome = self.append_part(call, key, part.index, part.records)
-                responses.append(partition_response(part.index, hosted, outcome))
-            topics.append((key, responses))
-        return produce_response(topics)
-
-    def append_part(
-        self, call: Call, name: TopicKey, index: int, records: Buffer | None
-    ) -> tuple[HostedPartition | None, AppendOutcome]:
-        """Append one partition's records from a request. Return the partition (None if it is not hosted here) and the
-        outcome."""
-        hosted = self._partitions.of_topic(name).get(index)
-        place = name, index
-        outcome = _NOT_LED if hosted is None else call.refusal(place) or self.append(call, hosted, records)
-        return hosted, self.finalise_rejection(call, place, outcome) if type(outcome) is Rejected else outcome
-
-    def append(self, call: Call, hosted: HostedPartition, records: Buffer | None) -> AppendOutcome:
+    def append(self, call: BatchCall, hosted: HostedPartition, records: Buffer) -> AppendOutcome:
         """Append a batch, or a reference to an uploaded batch, to a partition that is being served."""
         if not records:
             return Rejected(ErrorCode.invalid_record, "There is no record batch.")
@@ -179,7 +119,7 @@ class ProduceRequests:
         has_arrived = hosted.core.has_appended_since(header.producer_id, hosted.found_end_offset)
         return RETRY_EARLIER_BATCH if not has_arrived and self.doubts_gap(call, hosted, header) else outcome
 
-    def doubts_gap(self, call: Call, hosted: HostedPartition, header: BatchHeader) -> bool:
+    def doubts_gap(self, call: BatchCall, hosted: HostedPartition, header: BatchHeader) -> bool:
         """Return whether a batch that is out of sequence gets a retriable error, because its predecessor may have been
         lost with the partition's previous leader.
 
@@ -188,10 +128,22 @@ class ProduceRequests:
         without its predecessor, the producer has given that one up, and the gap is real.
         """
         is_new = self._clock.monotonic() - hosted.since_s < self._sequence_grace_s
-        return is_new and not call.connection.order.is_oldest(hosted.partition, header.sequenced)
+        return is_new and not call.order.is_oldest(hosted.partition, header.sequenced)
 
-    def finalise_rejection(self, call: Call, place: tuple[TopicKey, int], rejected: Rejected) -> Rejected:
+    def finalise_rejection(self, call: BatchCall, rejected: Rejected) -> Rejected:
         """Record a rejected batch in its chain and in the metrics, and return the producer's error."""
-        call.record_rejection(place, rejected)
+        call.record_rejection(rejected)
         self._metrics.error(PRODUCE, rejected.error_code.name)
         return rejected
+
+
+def batch_result(hosted: HostedPartition | None, outcome: AppendOutcome) -> BatchResult:
+    """``hosted`` may be None only if the batch was rejected."""
+    if not isinstance(outcome, Rejected):
+        assert hosted is not None
+        return BatchResult(outcome.base_offset, outcome.log_append_time_ms, hosted.core.log_start_offset)
+    result = failure(outcome.error_code, outcome.message)
+    result.faults = outcome.record_faults
+    if outcome.error_code is ErrorCode.unknown_producer_id and hosted is not None:
+        result.log_start_offset = hosted.core.log_start_offset  # clients check whether their records were deleted
+    return result

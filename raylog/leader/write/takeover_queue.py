@@ -1,44 +1,39 @@
-"""Holds Produce requests for partitions that are moving to this leader, until the partitions arrive.
+"""Holds batches for partitions that are moving to this leader, until the partitions arrive.
 
 A move takes only a few bucket requests, which is less than a client's retry backoff. When the old leader rejects a
-request, the gateway therefore sends it straight to the new one, and the producer sees the move as one slow response.
+batch, the gateway therefore sends it straight to the new one, and the producer sees the move as one slow response.
 
-- A request waits for partitions whose handover has been prefetched, which means that the old leader has stopped or
+- A batch waits for a partition whose handover has been prefetched, which means that the old leader has stopped or
   is about to.
-- The first request for a partition starts a timeout. When that expires, the requests get NOT_LEADER_OR_FOLLOWER, so
+- The first batch for a partition starts a timeout. When that expires, the batches get NOT_LEADER_OR_FOLLOWER, so
   that they do not hold up other responses on their connections for long.
-- Requests for one partition are served in arrival order. A held request may also write to partitions that are not
-  moving, so later requests for those wait behind it.
+- Batches for one partition are served in arrival order. Other partitions never wait.
 """
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import NamedTuple
 
-from raylog.leader.requests.call import Call
+from raylog.leader.requests.batch_call import BatchCall, Serve
 from raylog.model.ids import TopicPartition
 from raylog.model.runtime.clock import Clock
 from raylog.protocol.kafka.records import TopicKey
 
-Serve = Callable[[Call], None]
-
 
 class _Held(NamedTuple):
-    call: Call
+    call: BatchCall
     serve: Serve
-    partitions: frozenset[TopicPartition]
-    """The request's partitions that were still moving when it arrived."""
-    asked: frozenset[tuple[TopicKey, int]]
-    """All partitions of the request."""
+    partition: TopicPartition | None
+    """None if the batch waits only for earlier ones."""
 
 
 class TakeoverQueue:
     def __init__(
         self, clock: Clock, is_served: Callable[[TopicKey, int], bool], *, bytes_max: int, s_max: float
     ) -> None:
-        """Create the queue in which Produce requests wait for partitions that are moving to this leader. It holds at
-        most ``bytes_max`` bytes of requests, each for at most ``s_max`` seconds."""
+        """Create the queue in which batches wait for partitions that are moving to this leader. It holds at
+        most ``bytes_max`` bytes of batches, each for at most ``s_max`` seconds."""
         self._clock = clock
         self._is_served = is_served
         self._bytes_max = bytes_max
@@ -49,51 +44,47 @@ class TakeoverQueue:
         self._held: deque[_Held] = deque()
         self._held_bytes = 0
         self._blocked: set[tuple[TopicKey, int]] = set()
-        """All partitions of the held requests."""
+        """All partitions of the held batches."""
         self._timer: asyncio.TimerHandle | None = None
 
     @property
     def is_active(self) -> bool:
-        """Whether any partition is moving to this leader, or any request is still held."""
+        """Whether any partition is moving to this leader, or any batch is still held."""
         return bool(self._expected or self._held)
 
     def expect(self, partition: TopicPartition, topic_name: str) -> None:
-        """Make Produce requests for a partition wait instead of being rejected, because it is about to move to this
+        """Make batches for a partition wait instead of being rejected, because it is about to move to this
         leader."""
         self.forget(partition)
         self._expected[partition] = name = (topic_name, partition.partition)
         self._by_name[name] = partition
 
     def forget(self, partition: TopicPartition) -> None:
-        """Stop making Produce requests wait for a partition, because its move to this leader has finished or is no
-        longer expected. Requests already queued are served by the next ``serve_ready``."""
+        """Stop making batches wait for a partition, because its move to this leader has finished or is no
+        longer expected. Batches already queued are served by the next ``serve_ready``."""
         name = self._expected.pop(partition, None)
         if name is not None and self._by_name.get(name) == partition:  # a re-created topic may have taken the name
             del self._by_name[name]
         self._deadlines.pop(partition, None)
 
-    def hold(self, call: Call, serve: Serve, asked: Sequence[tuple[TopicKey, int]]) -> bool:
-        """Queue a Produce request if it must wait for a partition move. Return False if the caller should serve it now.
+    def hold(self, call: BatchCall, serve: Serve) -> bool:
+        """Queue a batch if its partition is still moving to this leader, or has an earlier batch in the queue. Return
+        False if the caller should serve it now.
 
-        ``asked`` lists the request's partitions. The request waits if one of them is still moving to this leader, or
-        has an earlier request in the queue.
-
-        A full queue normally leaves the request to the caller. However, the request must not overtake a queued write to
-        the same partition. If it could, this method immediately serves all queued requests and then this one, and
-        returns True.
+        A full queue normally leaves the batch to the caller. However, it must not overtake a queued write to the same
+        partition. If it could, this method immediately serves all queued batches and then this one, and returns True.
         """
-        waits_for = [partition for topic, number in asked if (partition := self._find(topic, number)) is not None]
+        topic, number = call.place
+        moving = self._find(topic, number)
         is_full = self._held_bytes + call.size_bytes > self._bytes_max
         # An expected partition may already be served, if its takeover was faster than the prefetch.
-        could_overtake = any(
-            self._find(*each) is None or self._is_served(*each) for each in self._blocked.intersection(asked)
-        )
-        if not could_overtake and (is_full or not waits_for):
+        could_overtake = call.place in self._blocked and (moving is None or self._is_served(topic, number))
+        if not could_overtake and (is_full or moving is None):
             return False
-        for partition in waits_for:
-            self._deadlines.setdefault(partition, self._clock.monotonic() + self._s_max)
-        self._held.append(_Held(call, serve, frozenset(waits_for), frozenset(asked)))
-        self._blocked.update(asked)
+        if moving is not None:
+            self._deadlines.setdefault(moving, self._clock.monotonic() + self._s_max)
+        self._held.append(_Held(call, serve, moving))
+        self._blocked.add(call.place)
         self._held_bytes += call.size_bytes
         if is_full:
             for partition in list(self._deadlines):
@@ -103,16 +94,16 @@ class TakeoverQueue:
         return True
 
     def serve_ready(self) -> None:
-        """Serve the queued Produce requests that no longer wait for a partition to move here. A request stays queued if
+        """Serve the queued batches that no longer wait for a partition to move here. A batch stays queued if
         it shares a partition with an earlier one that is still waiting."""
         if not self._held:
             return
         waiting, self._held, self._blocked = self._held, deque(), set()
         ready: list[_Held] = []
         for held in waiting:
-            if self._expected.keys() & held.partitions or self._blocked & held.asked:
+            if held.partition in self._expected or held.call.place in self._blocked:
                 self._held.append(held)
-                self._blocked |= held.asked
+                self._blocked.add(held.call.place)
             else:
                 ready.append(held)
         self._held_bytes = sum(held.call.size_bytes for held in self._held)
@@ -120,7 +111,7 @@ class TakeoverQueue:
             held.serve(held.call)
 
     def stop(self) -> None:
-        """Discard all waiting requests. The listener drops their connections."""
+        """Discard all waiting batches. The listener drops their connections."""
         self._held.clear()
         if self._timer is not None:
             self._timer.cancel()

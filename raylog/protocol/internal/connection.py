@@ -8,19 +8,20 @@
 - A *chain frame* says to which chain the following Produce requests belong (``raylog.partition.produce_order``). It is
   a Produce request with acks=0 and no topics, so a leader on a release without chains ignores it. The chain's number
   takes the place of the timeout.
-- An *origin frame* precedes a connection's first chain frame, and has the same form. Its client id names the sender,
-  and its timeout is the connection's number. A leader accepts no more requests from that sender's earlier connections,
-  because they could be written after their own retries.
+- An *origin frame* precedes a connection's first chain, and has the form of a chain frame. Its client id names the
+  sender, and its timeout is the connection's number. A leader accepts no more requests from that sender's earlier
+  connections, because they could be written after their own retries.
 - A *failure frame* replaces the response to a request that the leader cannot decode, serve or respond to. It has only
   the correlation id, with ``ERROR_BIT``, and an error code. A gateway shows that it understands these frames by
   numbering a connection's requests from ``FIRST_CORRELATION_ID``. Earlier releases start at 1, and are disconnected.
 - A *ping* is an OffsetForLeaderEpoch request without topics.
 - A leader starts a connection on its Unix socket with a *greeting*, which invites the gateway to offer shared memory.
 
-Frames that transport other frames start with a byte with which no request or response does. No handler sees them.
+Frames that are not Kafka's start with a byte with which no request or response does.
 
 - 0x80: compressed frames (``raylog.protocol.frame_compression``).
 - 0x81: the frames of the relay between zones (``raylog.protocol.relay``), from metadata version ``RELAY_SINCE``.
+- 0x82 and 0x83: tables of batches and of their results (``writes``), from ``BATCH_TABLES_SINCE``.
 - 0xff: the greeting, and the offer of shared memory and references to it (``raylog.protocol.frame_memory``).
 
 A role learns that its peer supports shared memory from the greeting, compression from ``OFFER_BIT``, failure frames

@@ -1,0 +1,204 @@
+"""The Produce connection to a leader, on which the batches of all clients share tables (``protocol.internal.writes``).
+
+- A table leaves at the end of its event loop iteration, or sooner if it is full. No other frame overtakes it.
+- A small table may *linger* for more rows if another client's table has just left, and only while earlier rows await
+  their results. So neither a lone request nor a lone client ever waits.
+- Each row has its own result, timeout and failure, under the rules of ``leader_channel``.
+"""
+
+import asyncio
+from math import inf
+from typing import Final
+
+from kio.schema.errors import ErrorCode
+
+from raylog.gateway.leaders.budget import Budget
+from raylog.gateway.leaders.leader_channel import SUSPENDED_S, LeaderChannel, OnLost
+from raylog.model.errors import RetryError, StaleRouteError, UnansweredError
+from raylog.model.routing import LeaderEndpoint
+from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.clock import Clock
+from raylog.model.runtime.unexpected import report
+from raylog.partition.produce_order import NO_CHAIN, Chain
+from raylog.protocol.frame_memory import BLOCK_BYTES, FrameMemory
+from raylog.protocol.internal.connection import CHAIN_MAX, Origin, RequestFailedError, encode_origin
+from raylog.protocol.internal.writes import BatchTable, Row, decode_results, is_result_table
+from raylog.protocol.produce_results import BatchResult
+
+TABLE_GAP_S: Final = 0.004
+"""A table lingers until this long after the previous one. That is half a write on a regional file system."""
+_LINGERING_BYTES_MAX: Final = 12 << 10
+"""Less than a full batch of Java's producer, and enough for the relay."""
+SHARED_BYTES_MAX: Final = 48 << 10
+"""A table of this size takes no further request, so that it usually fits the leader's receive buffer."""
+_ROWS_MAX: Final = 128
+"""The leader cannot interrupt a table, and needs a few milliseconds for this many rows."""
+
+
+class Flight:
+    """A batch that awaits its result. It is tracked beyond its timeout, as its bytes may still be in memory."""
+
+    __slots__ = ("deadline_s", "records", "size_bytes")
+
+    def __init__(self, deadline_s: float) -> None:
+        self.deadline_s = deadline_s
+        """Infinite once it has expired."""
+        self.records: Buffer = b""
+        """Kept, because the leader may still read them from shared memory."""
+        self.size_bytes = 0
+
+    def is_late(self) -> bool:
+        raise NotImplementedError
+
+    def settle(self, outcome: BatchResult | BaseException) -> None:
+        """Take the batch's result, or the reason why it has none. Only the first call counts."""
+        raise NotImplementedError
+
+
+class ProduceChannel(LeaderChannel):
+    def __init__(
+        self,
+        endpoint: LeaderEndpoint,
+        budget: Budget,
+        clock: Clock,
+        *,
+        origin: Origin,
+        on_lost: OnLost,
+        memory: FrameMemory | None,
+    ) -> None:
+        super().__init__(endpoint, budget, clock, on_lost=on_lost, memory=memory)
+        self._origin = origin
+        self._last_chain = NO_CHAIN
+        self._flights: dict[int, Flight] = {}
+        self._oldest_flight: int | None = None
+        self._table = BatchTable(0)
+        self._has_records = False
+        """Whether the table has batches. References get their own tables, which may be compressed."""
+        self._begun_s = self._left_s = -inf
+        """When the table got its first row, and when the previous one left."""
+        self._row_chain = NO_CHAIN
+        """The chain of the latest row."""
+        self._table_timer: asyncio.TimerHandle | None = None
+
+    def new_chain(self) -> Chain:
+        if not self._has_chains:
+            self._has_chains = True
+            self._send_buffers([encode_origin(self._origin)], True)
+        self._last_chain = self._last_chain % CHAIN_MAX + 1
+        return Chain(self._last_chain)
+
+    def add(self, row: Row, flight: Flight, now_s: float, *, has_records: bool) -> None:
+        """Send a row. ``flight`` is settled later, never during this call."""
+        table = self._table
+        is_full = table.count >= _ROWS_MAX or table.size_bytes >= (
+            SHARED_BYTES_MAX if row.starts_request else BLOCK_BYTES
+        )
+        if is_full or has_records != self._has_records:
+            self._send_table()
+            table, self._has_records = self._table, has_records
+        try:
+            flight.records, flight.size_bytes = row.records, table.add(row)
+        except Exception as error:  # noqa: BLE001 (encoders raise many kinds of error for a value that does not fit)
+            report("a batch for a leader cannot be encoded", error)
+            self._loop.call_soon(flight.settle, RequestFailedError(ErrorCode.unknown_server_error))
+            return
+        is_small = table.size_bytes < _LINGERING_BYTES_MAX
+        if table.count == 1:
+            self._begun_s, left_s = now_s, self._left_s + TABLE_GAP_S - now_s
+            if left_s > 0 and is_small and has_records and self._flights and row.chain != self._row_chain:
+                self._table_timer = self._loop.call_later(left_s, self._end_lingering)
+            else:
+                self._loop.call_soon(self._send_unless_lingering)
+        elif not is_small:
+            self._stop_lingering()
+        self._row_chain = row.chain
+        self._flights[table.first + table.count - 1] = flight
+        self.budget.take(flight.size_bytes)
+
+    def is_waiting(self) -> bool:
+        seen, self._oldest_flight = self._oldest_flight, next(iter(self._flights), None)
+        return super().is_waiting() or (seen is not None and seen == self._oldest_flight)
+
+    def fail(self, reason: str) -> None:
+        flights, self._flights = self._flights, {}
+        first_unsent = self._take_table().first
+        super().fail(reason)
+        for number, flight in flights.items():
+            may_be_done = self._not_yet_sent is None and number < first_unsent
+            self._loop.call_soon(flight.settle, UnansweredError(reason) if may_be_done else StaleRouteError(reason))
+        self.budget.give_back(sum([flight.size_bytes for flight in flights.values()]))
+
+    def expire(self, now: float) -> None:
+        super().expire(now)
+        for flight in self._flights.values():
+            if flight.deadline_s < now:
+                flight.deadline_s = inf
+                self._loop.call_soon(flight.settle, RetryError("The leader did not respond in time."))
+
+    def frame_received(self, frame: bytes | memoryview) -> None:
+        if not is_result_table(frame):
+            super().frame_received(frame)
+            return
+        settled = [(self._flights.pop(number), result) for number, result in decode_results(frame)]
+        # Not immediately: the outcomes of earlier batches, such as their timeouts, may already be scheduled.
+        self._loop.call_soon(_settle_all, settled)
+        if len(self._flights) == self._table.count:
+            self._stop_lingering()
+        self.budget.give_back(sum([flight.size_bytes for flight, _ in settled]))
+
+    def _has_late_produce(self) -> bool:
+        return super()._has_late_produce() or any(_is_late(flight) for flight in self._flights.values())
+
+    def _stop_lingering(self) -> None:
+        if self._table_timer is not None:
+            self._table_timer.cancel()
+            self._table_timer = None
+            self._loop.call_soon(self._send_unless_lingering)
+
+    def _send_unless_lingering(self) -> None:
+        if self._table_timer is None:
+            self._send_table(is_last=True)
+
+    def _end_lingering(self) -> None:
+        self._table_timer = None
+        self._send_table(is_last=True)
+
+    def _send_buffers(self, buffers: list[Buffer], has_records: bool) -> None:
+        self._send_table()
+        super()._send_buffers(buffers, has_records)
+
+    def _send_table(self, *, is_last: bool = False) -> None:
+        """``is_last`` means that no further frame is expected in this event loop iteration."""
+        table = self._table
+        if not table.count or self.is_closed:
+            return
+        self._left_s = self._clock.monotonic()
+        if self._left_s - self._begun_s > SUSPENDED_S and self.is_open and self._has_late_row(table):
+            self.abort()  # the other rows are resent or fail, as after any lost connection
+            return
+        self._send_buffers(self._take_table().encode(), self._has_records)
+        if is_last:
+            self._send()
+
+    def _has_late_row(self, table: BatchTable) -> bool:
+        return any(_is_late(self._flights[table.first + offset]) for offset in range(table.count))
+
+    def _take_table(self) -> BatchTable:
+        if self._table_timer is not None:
+            self._table_timer.cancel()
+            self._table_timer = None
+        table = self._table
+        self._table = BatchTable(table.first + table.count)
+        return table
+
+
+def _is_late(flight: Flight) -> bool:
+    return flight.deadline_s == inf or flight.is_late()
+
+
+def _settle_all(settled: list[tuple[Flight, BatchResult]]) -> None:
+    for flight, result in settled:
+        try:
+            flight.settle(result)
+        except Exception as error:  # noqa: BLE001 (a bug must not affect the other clients)
+            report("a batch's result could not be handled", error)

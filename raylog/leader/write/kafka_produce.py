@@ -1,0 +1,66 @@
+"""Serves Kafka's Produce requests as separate batches. Gateways send them below ``BATCH_TABLES_SINCE``, and all roles
+for their own records, such as the audit log and dead letters."""
+
+from raylog.leader.requests.batch_call import BatchCall, Serve
+from raylog.leader.requests.call import Call
+from raylog.model.runtime.buffers import Buffer
+from raylog.protocol.internal.writes import Row
+from raylog.protocol.kafka.records import ProduceRequest, TopicKey, topic_key
+from raylog.protocol.produce_results import BatchResult, ProducedBatch, produce_response
+from raylog.protocol.topic_produce import TopicProduce
+from raylog.protocol.values import to_ms
+from raylog.protocol.wire import with_correlation_id
+
+
+def serve_request(call: Call, serve: Serve) -> None:
+    request: ProduceRequest | TopicProduce = call.request
+    parts: list[tuple[TopicKey, int, Buffer]]
+    name: str | None = None
+    if isinstance(request, TopicProduce):
+        parts = [(request.shape.topic, part.index, part.records) for part in request.parts]
+        timeout_ms, is_wanted = round(request.shape.timeout_s * 1000), True
+    else:
+        parts = [
+            (topic_key(topic.name, topic.topic_id), data.index, data.records or b"")
+            for topic in request.topic_data
+            for data in topic.partition_data
+        ]
+        timeout_ms, is_wanted, name = to_ms(request.timeout), request.acks != 0, request.transactional_id
+    response = _Response(call, [ProducedBatch(key, index) for key, index, _ in parts], is_wanted)
+    response.send_if_complete()
+    for number, (key, index, records) in enumerate(parts):
+        row = Row(
+            key,
+            index,
+            records,
+            chain=call.chain,
+            version=call.head.api_version,
+            timeout_ms=timeout_ms,
+            transactional_id=name,
+            starts_request=not number,
+        )
+        serve(BatchCall(call.connection, row, call.number, number, response.add))
+
+
+class _Response:
+    def __init__(self, call: Call, batches: list[ProducedBatch], is_wanted: bool) -> None:
+        self._connection = call.connection
+        self._head = call.head
+        self._batches = batches
+        self._awaited = len(batches)
+        self._is_wanted = is_wanted
+
+    def add(self, number: int, result: BatchResult) -> None:
+        self._batches[number].result = result
+        self._awaited -= 1
+        self.send_if_complete()
+
+    def send_if_complete(self) -> None:
+        if self._awaited or not self._is_wanted:
+            return
+        response = produce_response(self._head.api_version, self._batches)
+        if isinstance(response, bytes):
+            frame = b"".join(with_correlation_id(response, self._head.correlation_id, request=False))
+            self._connection.respond_encoded(self._head, frame)
+        else:
+            self._connection.respond(self._head, response)
