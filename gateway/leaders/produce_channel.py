@@ -29,8 +29,8 @@ TABLE_GAP_S: Final = 0.004
 """A table lingers until this long after the previous one. That is half a write on a regional file system."""
 _LINGERING_BYTES_MAX: Final = 12 << 10
 """Less than a full batch of Java's producer, and enough for the relay."""
-SHARED_BYTES_MAX: Final = 48 << 10
-"""A table of this size takes no further request, so that it usually fits the leader's receive buffer."""
+SHARED_BYTES_MAX: Final = 60 << 10
+"""Requests share a table up to this size, so that it fits the leader's receive buffer."""
 _ROWS_MAX: Final = 128
 """The leader cannot interrupt a table, and needs a few milliseconds for this many rows."""
 
@@ -90,9 +90,8 @@ class ProduceChannel(LeaderChannel):
     def add(self, row: Row, flight: Flight, now_s: float, *, has_records: bool) -> None:
         """Send a row. ``flight`` is settled later, never during this call."""
         table = self._table
-        is_full = table.count >= _ROWS_MAX or table.size_bytes >= (
-            SHARED_BYTES_MAX if row.starts_request else BLOCK_BYTES
-        )
+        bytes_max = SHARED_BYTES_MAX if row.starts_request else BLOCK_BYTES
+        is_full = table.count >= _ROWS_MAX or table.size_bytes + len(row.records) > bytes_max
         if is_full or has_records != self._has_records:
             self._send_table()
             table, self._has_records = self._table, has_records

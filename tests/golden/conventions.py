@@ -16,9 +16,10 @@ from raylog.protocol.fetch_codec import FetchResults, PartitionResult, Position,
 from raylog.protocol.frame_compression import CompressingProtocol, is_compressed
 from raylog.protocol.frame_memory import BLOCK_BYTES, FrameMemory, encode_offer, is_offer
 from raylog.protocol.frame_references import Span, decode_reference
-from raylog.protocol.internal import connection, coordination, reads, versions
+from raylog.protocol.internal import connection, coordination, reads, versions, writes
 from raylog.protocol.internal.requests import read_leader_request
 from raylog.protocol.kafka import groups, offsets, transactions
+from raylog.protocol.produce_results import BatchResult
 from raylog.protocol.values import ms
 from raylog.protocol.wire import RequestHead, encode_request, read_response, request_head, response_correlation_id
 from raylog.storage.read_plan import ObjectRange, decode_read_plan, encode_read_plan
@@ -60,6 +61,45 @@ def frame(name: str, write: Callable[[], Any] | None, read: Callable[[bytes], An
         write=None if write is None else lambda: joined(write()),
         has_version=False,
     )
+
+
+_ROW = {"chain": 9, "index": 2, "records": b"batch", "starts_request": True, "timeout_ms": 30_000}
+_ROWS: list[Any] = [
+    _ROW | {"topic": "orders", "transactional_id": None, "version": 9},
+    _ROW | {"topic": UUID(int=5), "transactional_id": "payer", "version": 13, "starts_request": False},
+]
+_RESULT = {"append_time_ms": -1, "base_offset": -1, "faults": (), "log_start_offset": -1, "message": None}
+_RESULTS = [
+    (8, _RESULT | {"error_code": ErrorCode.none, "append_time_ms": 1000, "base_offset": 50, "log_start_offset": 3}),
+    (7, _RESULT | {"error_code": ErrorCode.invalid_record, "faults": ((1, "no key"),), "message": "Invalid."}),
+]
+
+
+def _batch_table() -> Any:
+    table = writes.BatchTable(7)
+    for row in _ROWS:
+        table.add(writes.Row(**row))
+    return table.encode()
+
+
+def _read_batch_table(data: bytes) -> Any:
+    first, rows = writes.decode_batches(data)
+    return first, [{name: getattr(row, name) for name in _ROWS[0]} for row in rows]
+
+
+def _result_table() -> bytes:
+    table = writes.ResultTable(8)
+    for number, values in _RESULTS:
+        result = BatchResult(0, 0, 0)
+        for name, value in values.items():
+            setattr(result, name, value)
+        table.add(number, result)
+    return table.encode()
+
+
+def _read_result_table(data: bytes) -> Any:
+    found = writes.decode_results(data)
+    return [(number, {name: getattr(result, name) for name in _RESULTS[0][1]}) for number, result in found]
 
 
 def joined(written: Any) -> bytes:
@@ -171,6 +211,8 @@ CONVENTIONS = [
     ),
     frame("origin", lambda: connection.encode_origin(ORIGIN), connection.decode_origin, ORIGIN),
     frame("compressed-chains", None, read_compressed, [8, 9]),  # builds of zlib compress differently
+    frame("batch-table", _batch_table, _read_batch_table, (7, _ROWS)),
+    frame("result-table", _result_table, _read_result_table, _RESULTS),
     frame("chain", lambda: connection.encode_chain(9), connection.decode_chain, 9),
     frame(
         "failure",

@@ -8,13 +8,13 @@ from kio.schema.errors import ErrorCode
 
 from bench.raw import produce_request, round_trip
 from raylog.gateway.leaders.leader_channel import LeaderChannel
-from raylog.gateway.producers.delivery import Delivery
 from raylog.leader.handlers import list_offsets
 from raylog.leader.requests import listener
 from raylog.leader.write.produce import ProduceRequests
 from raylog.model.limits import Limits
 from raylog.protocol.error_codes import error_codes
 from raylog.protocol.guard import MAX_ELEMENTS
+from raylog.protocol.internal.writes import BatchTable
 from raylog.protocol.messages import request_of
 from raylog.protocol.values import ms
 from raylog.protocol.wire import decode_response, encode_request
@@ -87,7 +87,7 @@ def test_a_coordinator_request_beyond_a_limit(client, partitions):
     ("owner", "name", "broken", "asked"),
     [
         (ProduceRequests, "serve", None, PRODUCE),
-        (Delivery, "encoder", lambda *_: None, PRODUCE),
+        (BatchTable, "add", None, PRODUCE),
         (list_offsets, "OffsetLookups", None, LIST_OFFSETS),
         (listener, "encode_response", None, LIST_OFFSETS),
     ],

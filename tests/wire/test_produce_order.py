@@ -12,7 +12,6 @@ from kio.schema.errors import ErrorCode
 
 from raylog.gateway.clients import connection, server
 from raylog.leader.write.produce import ProduceRequests
-from raylog.leader.write.produce_answers import partitions_of
 from raylog.leader.write.transaction_verifier import TransactionVerifier
 from raylog.model.errors import StaleRouteError
 from raylog.model.limits import GatewayLimits, Limits
@@ -250,7 +249,7 @@ def test_a_batch_does_not_overtake_one_that_the_leader_has_rejected(make_cluster
         if len(calls) == 2:
             monkeypatch.undo()
             busy = Rejected(ErrorCode.not_enough_replicas, "The leader is busy.")
-            calls[0].refused = dict.fromkeys(partitions_of(calls[0]), busy)
+            calls[0].refused = busy
             for each in calls:
                 serve(self, each)
 

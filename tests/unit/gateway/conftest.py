@@ -30,11 +30,13 @@ from raylog.model.routing import (
 from raylog.model.security import OPEN, ListenerSecurity
 from raylog.protocol.framing import FrameProtocol
 from raylog.protocol.internal.connection import ERROR_BIT, OFFER_BIT, decode_chain, decode_origin, has_error
+from raylog.protocol.internal.writes import is_batch_table
 from raylog.protocol.values import NO_THROTTLE
 from raylog.protocol.wire import decode_request, decode_response, encode_request, encode_response
 from raylog.storage.stores.memory_store import MemoryStore
 from raylog.storage.stores.object_store import ObjectStore
 from raylog.storage.wals.wal import FlushPolicy
+from tests.harness.batch_tables import as_request, as_results, requests_in
 from tests.harness.clocks import MachineClock, ManualClock
 from tests.unit.gateway.fetch.old_log import old  # noqa: F401  (a fixture)
 
@@ -173,6 +175,12 @@ class _LeaderConnection(FrameProtocol):
             return
         if decode_chain(frame) is not None:
             return
+        if is_batch_table(frame):
+            for rows in requests_in(frame):
+                head, request = as_request(list(rows.values()))
+                self.leader.note(head, request)
+                self._start(self._answer_rows(rows, self.leader.script(head, request)))
+            return
         head, request = decode_request(frame)
         if head.correlation_id & OFFER_BIT:  # respond like a version without compression
             self.leader.compression_offers += 1
@@ -180,7 +188,14 @@ class _LeaderConnection(FrameProtocol):
             self.write(encode_response(head.correlation_id, nothing))
             return
         self.leader.note(head, request)
-        task = asyncio.get_running_loop().create_task(self._answer(head, self.leader.script(head, request)))
+        self._start(self._answer(head, self.leader.script(head, request)))
+
+    async def _answer_rows(self, rows: Any, answer: Any) -> None:
+        if (answer := await answer if isinstance(answer, Awaitable) else answer) is not None:
+            self.write([as_results(rows, answer)])
+
+    def _start(self, answering: Any) -> None:
+        task = asyncio.get_running_loop().create_task(answering)
         self.tasks.add(task)
         task.add_done_callback(self.tasks.discard)
 

@@ -10,12 +10,14 @@ from raylog.gateway.clients.api_errors import API_ERRORS
 from raylog.gateway.handlers import served_apis
 from raylog.gateway.leaders.budget import Budget
 from raylog.gateway.leaders.leader_channels import LeaderChannels
+from raylog.gateway.leaders.produce_channel import ProduceChannel
 from raylog.model.errors import RetryError, StaleRouteError, UnansweredError
 from raylog.model.ids import LeaderId, LogEpoch
 from raylog.model.routing import GroupsTopic, LeaderEndpoint, TransactionsTopic
 from raylog.partition.produce_order import Chain
 from raylog.protocol.error_codes import error_codes
 from raylog.protocol.internal.connection import ERROR_BIT
+from raylog.protocol.produce_results import failure
 from raylog.protocol.wire import encode_response, request_head, request_schema, response_schema
 from tests.unit.gateway.conftest import NODE, Controller
 from tests.unit.gateway.samples import IDS, MINE, sample
@@ -66,16 +68,19 @@ GOES_ON = {
 """The errors that Kafka 4.4's Java clients retry, for each API that a gateway does not serve by itself."""
 
 
-class Channel:
+class Channel(ProduceChannel):
     """A channel to a fake leader that raises an exception, or responds with an error code in every possible field."""
 
     def __init__(self, outcome):
         self.outcome = outcome
         self.budget = Budget(1)
-        self.may_hold_requests = False
 
     def new_chain(self):
         return Chain(1)
+
+    def add(self, row, flight, now_s, has_records):
+        outcome = failure(self.outcome) if isinstance(self.outcome, E) else self.outcome
+        asyncio.get_running_loop().call_soon(flight.settle, outcome)
 
     def send(self, encode, **_):
         frame = b"".join(encode(1))[4:]

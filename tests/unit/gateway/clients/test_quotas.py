@@ -127,7 +127,7 @@ async def test_a_producer_over_its_quota_is_throttled_and_its_connection_paused(
     eager.send(request)
     for _ in range(10):
         assert (await other.ask(request)).throttle_time == timedelta(0)
-    assert [head.client_id for head in leader.heads].count("eager") == 1
+    assert len(leader.requests) == 10 + 1
 
 
 async def test_a_client_resumes_after_its_throttle_time(world):
@@ -163,7 +163,7 @@ async def test_only_one_pipelined_request_beyond_the_quota_is_read(world):
     gate.set()
     for _ in range(50):
         assert (await other.receive())[1].throttle_time == timedelta(0)
-    assert [head.client_id for head in leader.heads].count("eager") == 5
+    assert len(leader.requests) == 50 + 5
 
 
 async def test_a_producer_with_acks_0_is_paused_too(world):

@@ -7,6 +7,7 @@ import pytest
 from kio.schema.errors import ErrorCode
 
 from raylog.gateway.producers.lag import ProducerLag
+from raylog.model.features import BATCH_TABLES_SINCE
 from raylog.model.ids import LeaderId
 from raylog.model.load import weight
 from raylog.model.partners import first_place, shard_of
@@ -17,6 +18,12 @@ from raylog.protocol.records import Record, decode_records, encode_batch
 from raylog.protocol.values import NO_THROTTLE, ms
 
 BATCH = encode_batch([Record(key=b"k", value=b"v", timestamp_ms=1)])
+
+
+@pytest.fixture(params=[BATCH_TABLES_SINCE, BATCH_TABLES_SINCE - 1], ids=["tables", "older leaders"])
+async def world(world, request):
+    world.controller.publish(metadata_version=request.param)
+    return world
 
 
 def produce(parts, *, version=9, acks=-1, timeout_ms=30_000, ids=None):
@@ -88,7 +95,7 @@ async def test_every_version_is_forwarded_unchanged_to_a_single_leader(world, ve
     assert results(answer) == {(name, 0): (ErrorCode.none, 100), (name, 1): (ErrorCode.none, 101)}
     (request,) = leader.requests
     assert [part.records for part in request.topic_data[0].partition_data] == [BATCH, BATCH]
-    assert leader.heads[0].client_id == "tester"
+    assert leader.heads[0].api_version == version
 
 
 async def test_a_transactional_batch_needs_a_transactional_id(world):
@@ -235,7 +242,7 @@ async def test_acks_0_has_no_response_and_an_error_closes_the_connection(world):
     client.send(produce({("t", 0): BATCH}, acks=0))
     _, answer = (client.send(produce({("t", 0): BATCH})), await client.receive())
     assert answer[0] == 2
-    assert [request.acks for request in leader.requests] == [1, -1]
+    assert [request.acks != 0 for request in leader.requests] == [True, True]
     client.send(produce({("t", 0): corrupted(BATCH)}, acks=0))
     assert await client.is_closed()
 

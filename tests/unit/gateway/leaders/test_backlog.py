@@ -42,10 +42,9 @@ async def flooded(world, request=REQUEST):
 async def test_another_client_passes_and_the_flood_continues_once_the_leader_has_read(world):
     leader, has_read, _ = await flooded(world)
     other = await world.client()
-    other.client_id = "other"
-    other.send(REQUEST)
+    other.send(own := produce_request("t", 1, b"other"))
     await leader.received(len(leader.heads) + 1)
-    assert leader.heads[-1].client_id == "other"
+    assert leader.requests[-1].topic_data == own.topic_data
     has_read.set()
     await world.until(lambda: produced(leader) == SENT + 1)
 

@@ -97,7 +97,7 @@ async def test_a_fenced_leader_that_listens_last_leaves_its_successors_socket_in
     """Two incarnations run on one node. The fenced one starts listening later, and then exits."""
     await cluster.lead(kit.assignment())
     parts = cluster.leaders[-1]._parts
-    newer, fenced = (Listener(parts.environment, None, served_apis()) for _ in range(2))
+    newer, fenced = (Listener(parts.environment, None, served_apis(), None) for _ in range(2))
     paths = [leader_socket(tmp_path, LeaderId(1), LogEpoch(epoch)) for epoch in (3, 4)]
     await newer.start(paths[1], None)
     await fenced.start(paths[0], None)
@@ -113,7 +113,7 @@ async def test_the_socket_files_of_earlier_epochs_are_removed(cluster: Any, kit:
     other = leader_socket(tmp_path, LeaderId(11), LogEpoch(2))
     for path in (*left, other):
         path.touch()
-    listener = Listener(cluster.parts.environment, None, served_apis())
+    listener = Listener(cluster.parts.environment, None, served_apis(), None)
     await listener.start(leader_socket(tmp_path, LeaderId(1), LogEpoch(10)), None)
     assert [path.exists() for path in (*left, other)] == [False, False, True, True]
     await listener.close()

@@ -1,4 +1,4 @@
-"""Requests that arrive before their partitions wait for them, in order and for a limited time."""
+"""Batches that arrive before their partitions wait for them, in order and for a limited time."""
 
 import asyncio
 from typing import Any
@@ -17,8 +17,8 @@ FIRST, SECOND = TopicPartition(TOPIC, 0), TopicPartition(TOPIC, 1)
 class Call:
     size_bytes = 10
 
-    def __init__(self, name: str) -> None:
-        self.name = name
+    def __init__(self, name: str, place: tuple[Any, int]) -> None:
+        self.name, self.place = name, place
 
 
 class Kit:
@@ -27,9 +27,9 @@ class Kit:
         self.served: list[str] = []
         self.has_served = asyncio.Event()
 
-    def hold(self, name: str, *asked: tuple[Any, int]) -> bool:
-        call: Any = Call(name)
-        return self.early.hold(call, self._serve, asked)
+    def hold(self, name: str, place: tuple[Any, int]) -> bool:
+        call: Any = Call(name, place)
+        return self.early.hold(call, self._serve)
 
     def _serve(self, call: Any) -> None:
         self.served.append(call.name)
@@ -56,29 +56,15 @@ async def test_requests_for_a_partition_keep_their_order_and_others_do_not_wait_
     kit = Kit()
     for partition in (FIRST, SECOND):
         kit.early.expect(partition, "t")
-    for name, asked in (("both", [("t", 0), ("t", 1)]), ("first", [("t", 0)]), ("second", [("t", 1)])):
-        assert kit.hold(name, *asked)
+    for name, number in (("second", 1), ("first", 0), ("second again", 1), ("first again", 0)):
+        assert kit.hold(name, ("t", number))
     kit.early.forget(FIRST)
+    assert kit.hold("behind those", ("t", 0))
     kit.early.serve_ready()
-    assert kit.served == [], "'first' came after 'both'"
+    assert kit.served == ["first", "first again", "behind those"]
     kit.early.forget(SECOND)
     kit.early.serve_ready()
-    assert kit.served == ["both", "first", "second"]
-    kit.early.stop()
-
-
-@pytest.mark.parametrize("bytes_max", [100, 15])
-async def test_a_held_request_is_not_overtaken_on_a_partition_that_does_not_move(bytes_max: int) -> None:
-    kit = Kit(bytes_max=bytes_max)
-    kit.early.expect(FIRST, "t")
-    assert kit.hold("earlier", ("t", 0), ("t", 1))
-    assert not kit.hold("unrelated", ("t", 2))
-    assert kit.hold("later", ("t", 1))
-    assert bool(kit.served) == (bytes_max == 15), "a full queue stops waiting"
-    kit.early.forget(FIRST)
-    kit.early.serve_ready()
-    assert kit.served == ["earlier", "later"]
-    assert not kit.hold("afterwards", ("t", 1))
+    assert kit.served[3:] == ["second", "second again"]
     kit.early.stop()
 
 
