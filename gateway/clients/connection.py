@@ -148,7 +148,7 @@ class ClientConnection(FrameProtocol):
         self.user = REGISTRY_USER if listener.is_registry else ANONYMOUS
         self.has_producer_id = self.is_consumer = False
         self.zone: ConnectionZone | None = None
-        self.last_active_s = services.clock.monotonic()
+        self.last_active_s = self._checked_s = services.clock.monotonic()
         self.shedding = SheddingRule(self.last_active_s) if listener.is_load_balanced else None
         self.redirector = Redirector(shared.redirects, self)
         self.request_bytes = self.response_bytes = 0
@@ -209,9 +209,12 @@ class ClientConnection(FrameProtocol):
         if not self._queue:
             self.close()
 
-    def fail_blocking_requests(self, now: float) -> None:
-        if self._sender is not None:
+    def check_producer(self, now: float) -> None:
+        """Detect stuck leaders and a backlog. An idle connection, as most are, has neither."""
+        was_active, self._checked_s = self.last_active_s >= self._checked_s, now
+        if self._sender is not None and (was_active or self._queue or not self.is_reading):
             self._sender.fail_blocking_requests(now)
+            self.redirector.cut_if_overloaded(now)
 
     def report_if_overdue(self, now: float) -> None:
         self._watch.check_oldest(self.host, now, has_left=self._is_gone)
@@ -610,7 +613,7 @@ class ClientConnection(FrameProtocol):
             ):
                 response = self.redirector.with_hint(name, decode_for_change(pending.head, buffers))
                 buffers, _ = encode_for_client(pending.api, pending.head, response)
-            if pending.api.key == FETCH_KEY and not self._queue:
+            if pending is ready[-1] and pending.api.key in (PRODUCE, FETCH_KEY) and not self._queue:
                 response_bytes = self.write_now(buffers)
             else:
                 response_bytes = self.write(buffers) if buffers else 0

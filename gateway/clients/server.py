@@ -118,9 +118,9 @@ class ClientServer:
                 await self._clock.sleep(_SWEEP_S / _BLOCKING_CHECKS_PER_SWEEP)
                 now = self._clock.monotonic()
                 for connection in tuple(self._connections):
-                    connection.fail_blocking_requests(now)
-                    connection.redirector.cut_if_overloaded(now)
-                    self._shed_if_due(connection, now)
+                    connection.check_producer(now)
+                    if connection.shedding is not None:
+                        self._shed_if_due(connection, now)
             self._sweep()
             for name, tls in self._tls.items():
                 self._renew(name, tls)

@@ -238,6 +238,8 @@ class ProduceSender:
         Responses must be sent in order, so one hung leader would otherwise delay those from all other leaders.
         """
         overdue_s = now_s - self._router.straggler_s_max
+        if not any(turn.batch.delivery.admitted_s <= overdue_s for turn in self._order.sent()):
+            return
         stuck: set[LeaderId] = set()
         for turn in sorted(self._order.sent(), key=_arrival):
             flight = turn.batch.flight

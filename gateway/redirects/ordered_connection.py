@@ -25,6 +25,8 @@ _BACKLOG_TIMEOUT_S: Final = 65.0
 _STALLED_S_MAX: Final = 60.0
 """A connection that has been inactive for this long counts as read. Its client has given it up."""
 _BACKLOGS_MAX: Final = 100
+_BEHIND_REQUESTS_MIN: Final = 3
+"""A connection with a backlog of small requests handles more in one turn. Others need no system call."""
 _STRAY_S: Final = 10.0
 """Below ``CUTS_SINCE``, for how long a client is reported after its last stray batch."""
 
@@ -72,6 +74,7 @@ class OrderedConnection:
         self._refreshed_s = -inf
         """The metadata that the client had at its first batch is no older than this."""
         self.overload = OverloadRule(-inf)
+        self._sampled_request = 0
         self._held: dict[Hold, Hashable] = {}
         self._backlogs: deque[tuple[int, int]] = deque(maxlen=_BACKLOGS_MAX)
         """How many request bytes had arrived at a routing change, and the version before that change."""
@@ -91,9 +94,13 @@ class OrderedConnection:
         connection = self._connection
         if self.sender is None or not self._may_cut() or self._closing.is_started:
             return
+        requests, self._sampled_request = self.sender.last_request - self._sampled_request, self.sender.last_request
+        is_outdated = self.read_version != self._placement.routes.table.version
+        if requests < _BEHIND_REQUESTS_MIN and not (is_outdated or self.overload.has_backlog):
+            return
         is_active = connection.is_reading and now_s - self.sender.last_request_s < 1
         is_behind = is_active and connection.has_unread
-        if is_active and not is_behind and self.read_version != self._placement.routes.table.version:
+        if is_active and not is_behind and is_outdated:
             self.read_version = self._placement.settled_version()
         unread_bytes = connection.unread_bytes if is_behind and self.fits_full_batches else None
         is_due = self.overload.is_due(now_s, connection.request_bytes, self.sender.last_request, unread_bytes)

@@ -30,6 +30,10 @@ class OverloadRule:
         self._cut_s = cut_s
         self._mark: _Mark | None = None
 
+    @property
+    def has_backlog(self) -> bool:
+        return self._mark is not None
+
     def is_due(self, now_s: float, read_bytes: int, requests: int, unread_bytes: int | None) -> bool:
         """Take a sample. ``unread_bytes`` is None unless the connection is behind for lack of CPU time."""
         mark = self._mark

@@ -39,6 +39,7 @@ class Placement:
         self._layout_version = routes.table.version
         """The last version that changed the brokers, leaders or partners."""
         self._changes: dict[int, Changed | None] = {}
+        self._stayed: set[tuple[str, int, str | None, bool]] = set()
 
     def is_recent(self, now_s: float) -> bool:
         """Return whether clients may still be unaware of a routing change. Only then are they redirected."""
@@ -72,6 +73,18 @@ class Placement:
             return None
         broker = index.brokers[index.broker_places[broker_id]]
         return None if (broker.host, broker.port) == (self._own.host, self._own.port) else broker
+
+    def has_stayed(self, name: str, number: int, zone: str | None, is_pinned: bool) -> bool:
+        """Return whether a partition is known to be here, and not to have moved. All connections share the lookup."""
+        index, key = self.routes.index, (name, number, zone, is_pinned)
+        if index is self._index and key in self._stayed:
+            return True
+        if self.changes((name, number), (zone, is_pinned)) or self.other_broker(
+            name, number, zone, is_pinned=is_pinned
+        ):
+            return False
+        self._stayed.add(key)
+        return True
 
     def settled_version(self) -> int:
         """Return the routing table's version of ``SETTLE_S`` ago."""
@@ -118,7 +131,8 @@ class Placement:
             changed = None if self._layout_version == new.version else self._collect_changes(old.version)
             self._history.add(self._index, self.routes.index, changed, now_s)
         self._history.forget_before(now_s - self._window_s)
-        self._index = self.routes.index
+        if self._index is not self.routes.index:
+            self._index, self._stayed = self.routes.index, set()
         while self._replaced and now_s - self._replaced[0][0] >= SETTLE_S:
             self._replaced.popleft()
 

@@ -150,7 +150,11 @@ class ProducerTracker:
     def _add(self, name: str, batch: Batch, now_s: float) -> _Partition:
         partition = self._topics.setdefault(name, {})[batch.index] = _Partition(batch.partition_key())
         self._size += 1
-        self._locate(name, batch.index, partition, self._zone(), now_s)
+        zone = self._zone()
+        if self._placement.has_stayed(name, batch.index, zone, self._is_pinned):
+            partition.is_expected = False
+            return partition
+        self._locate(name, batch.index, partition, zone, now_s)
         if partition.has_left:
             changed = self._placement.changed_since(self._first_version)
             partition.has_left = changed is None or batch.index in changed.get(name, ())

@@ -19,7 +19,7 @@ partition in order. The gateway applies the first three (``SendOrder``), and the
 """
 
 import math
-from collections import OrderedDict, deque
+from collections import OrderedDict
 from collections.abc import Hashable
 from heapq import heapify, heappop, heappush
 from typing import Final, Generic, TypeVar
@@ -93,7 +93,7 @@ class _Queue(Generic[T]):
     def __init__(self) -> None:
         self.unsent: list[tuple[int, Turn[T]]] = []
         """A heap, by arrival."""
-        self.sent: deque[Turn[T]] = deque()
+        self.sent: list[Turn[T]] = []
 
 
 class _Failure:

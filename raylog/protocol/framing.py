@@ -73,6 +73,7 @@ class FrameProtocol(asyncio.BufferedProtocol):
         """The byte counters. The owner may replace them with shared ones, as nothing else depends on them."""
         self._max_frame_bytes = max_frame_bytes
         self._transport: asyncio.Transport | None = None
+        self._socket: Any = None
         self._cached_loop: asyncio.AbstractEventLoop | None = None
         self._small = bytearray(_RECEIVE_BYTES_MIN)
         self._small_view = memoryview(self._small)
@@ -175,8 +176,9 @@ class FrameProtocol(asyncio.BufferedProtocol):
         """Whether the connection has ended, even if the event loop has not noticed it yet."""
         if self._transport is None or self.is_closed or self._transport.is_closing():
             return True
-        connection = self._transport.get_extra_info("socket")
-        return connection is not None and system.has_peer_closed(connection)
+        if self._socket is None:
+            self._socket = self._transport.get_extra_info("socket")
+        return self._socket is not None and system.has_peer_closed(self._socket)
 
     @property
     def has_unread(self) -> bool:

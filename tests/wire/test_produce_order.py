@@ -220,10 +220,8 @@ def test_one_slow_put_causes_no_duplicates(make_cluster, monkeypatch, partitions
     assert not cluster.create_topic("orders", 2, {}).error_code
     slow, other = cluster.leaders_of("orders")
     assert slow != other
-    checks, check = [], connection.ClientConnection.fail_blocking_requests
-    monkeypatch.setattr(
-        connection.ClientConnection, "fail_blocking_requests", lambda *args: checks.append(check(*args))
-    )
+    checks, check = [], connection.ClientConnection.check_producer
+    monkeypatch.setattr(connection.ClientConnection, "check_producer", lambda *args: checks.append(check(*args)))
     may_finish = delay_puts(monkeypatch, f"leaders/{slow:06}/log/")
     may_finish.clear()
     producer = Producer({"bootstrap.servers": cluster.bootstrap, "log_level": 0})

@@ -63,9 +63,9 @@ def codes(response) -> dict[int, ErrorCode]:
 
 async def sweeps(world, count):
     """Wait until the gateway has checked for blocking requests this often."""
-    calls, check = [], connection.ClientConnection.fail_blocking_requests
+    calls, check = [], connection.ClientConnection.check_producer
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(connection.ClientConnection, "fail_blocking_requests", lambda *args: calls.append(check(*args)))
+        patch.setattr(connection.ClientConnection, "check_producer", lambda *args: calls.append(check(*args)))
         await world.until(lambda: len(calls) > count)
 
 

@@ -23,6 +23,9 @@ class Placement:
     def changed_since(self, version):
         return {}
 
+    def has_stayed(self, *_):
+        return False
+
     def is_recent(self, now_s):
         return True
 
