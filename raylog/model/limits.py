@@ -191,8 +191,8 @@ class LeaderLimits:
     """Limits and checkpoint intervals of each leader process."""
 
     frame_bytes_max: int = 128 * MIB
-    """Maximum size of an internal request to a leader process. A larger Produce request gets MESSAGE_TOO_LARGE, and
-    any other gets UNKNOWN_SERVER_ERROR."""
+    """Maximum size of an internal request to a leader process. A larger produced batch gets MESSAGE_TOO_LARGE, and
+    any other request gets UNKNOWN_SERVER_ERROR."""
     unflushed_bytes_max: int = 192 * MIB
     """Maximum size of the records that a leader process holds in memory until they are flushed to the bucket. Above
     this, producers to an object WAL wait. With a file WAL, additional records are kept only in the WAL, until that is
@@ -240,8 +240,8 @@ class LeaderLimits:
     """Extra bytes that group coordinators may append while Produce requests are under backpressure. Above this,
     coordinators wait too."""
     early_bytes_max: int = 32 * MIB
-    """Maximum total size of the Produce requests that a leader process holds for partitions that are still moving to
-    it, and separately of those that wait for a transaction coordinator. Additional requests get a retriable error."""
+    """Maximum total size of the produced batches that a leader process holds for partitions that are still moving to
+    it, and separately of those that wait for a transaction coordinator. Additional batches get a retriable error."""
     early_s_max: float = 1.0
     """How long a leader process holds Produce requests for a partition that is still moving to it, measured from the
     first such request. The default is short because the responses queued behind them are delayed too."""

@@ -11,6 +11,7 @@ from raylog.model.limits import Limits, RelayLimits
 from raylog.model.security import ListenerSecurity
 from tests.harness.client_zones import ZONES
 from tests.harness.load import until
+from tests.harness.log_reader import whole_log
 from tests.harness.relay import assert_ways, far_nodes, relay_bytes
 from tests.harness.zone_clients import TOPIC, zone_clients
 
@@ -131,3 +132,22 @@ def test_new_connections_add_no_wait_unless_their_partition_has_moved(start):
     assert not held_of_new_producers()
     cluster.move({(TOPIC, moved): leaders[target]})
     assert held_of_new_producers() == {("zone=east", (TOPIC, moved))}
+
+
+def test_the_small_batches_of_many_producers_share_writes_to_a_ring(start):
+    """Each producer has one batch in flight, which alone is too small for the relay."""
+    cluster = start()
+    cluster.create_topic(TOPIC, 1, {})
+    node, sent = far_nodes(cluster)[0], []
+    settings = {"bootstrap.servers": cluster.bootstrap, "client.id": f"zone={ZONES[node]}"}
+    producers = [Producer(settings) for _ in range(30)]
+
+    def has_relayed_half():
+        for producer in producers:
+            sent.append(b"%1000d" % len(sent))
+            producer.produce(TOPIC, sent[-1])
+        assert not any(producer.flush(30) for producer in producers)
+        return relay_bytes(cluster, node)["sent", "ring"] > 500 * len(sent)
+
+    until(has_relayed_half, "most batches use the ring")
+    assert sorted(message.value() for message in whole_log(cluster.bootstrap, TOPIC, [0])) == sent
