@@ -5,13 +5,19 @@ full. A lightly loaded producer can reach the limit too, because the Java client
 and the response takes longer. Its batch sizes, however, vary with the gaps between its records.
 
 A producer is reported as waiting only from the second consecutive sample, so that short bursts are ignored.
+
+A gateway can have thousands of producers, so a sample builds full statistics only for those that it reports. Its
+summary of small batches covers all of them.
 """
 
-from collections import OrderedDict, defaultdict
-from collections.abc import Callable, Sequence
+from collections import OrderedDict
+from collections.abc import Callable, Iterable
 from contextlib import suppress
-from dataclasses import asdict, dataclass
-from typing import Final, Protocol
+from dataclasses import dataclass
+from functools import cache
+from heapq import nlargest
+from typing import Final, NamedTuple, Protocol
+from uuid import UUID
 
 from raylog.gateway.leaders.router import Router
 from raylog.gateway.metrics import GatewayMetrics
@@ -22,6 +28,7 @@ from raylog.model.limits import Limits, stretch
 from raylog.model.load import Producer
 from raylog.model.routing import TopicRoute
 from raylog.model.runtime.clock import Clock
+from raylog.model.small_batches import SMALL_BYTES, SmallBatches, producer_report, summarise
 
 _FULL_SHARE_MIN: Final = 0.6
 """The minimum fraction of time that a waiting producer spends at its in-flight limit. In the remaining time, responses
@@ -74,7 +81,45 @@ class _Followed:
     waits_since_s: float | None = None
 
 
-_Seen = tuple[_Followed, Pipeline, Window]
+@dataclass(slots=True)
+class _Client:
+    """One sample of the connections that have the same client id, host and software."""
+
+    seen: list[tuple[_Followed, Pipeline, Window]]
+    queue_s: float | None
+    size_bytes: int = 0
+    bytes_per_s: float = 0.0
+    waiting_s: float = 0.0
+    waiting_bytes: int = 0
+
+    def add(self, followed: _Followed, pipeline: Pipeline, window: Window, now_s: float) -> None:
+        """Count a connection's window, and record since when the connection has been waiting."""
+        self.seen.append((followed, pipeline, window))
+        self.size_bytes += window.size_bytes
+        if window.seconds:
+            self.bytes_per_s += window.size_bytes / window.seconds
+        if not is_limited_by_settings(window, self.queue_s):
+            followed.waits_since_s = None
+        elif followed.waits_since_s is None:
+            followed.waits_since_s = now_s - window.seconds
+        else:
+            self.waiting_s = max(self.waiting_s, now_s - followed.waits_since_s)
+            self.waiting_bytes += window.size_bytes
+
+    @property
+    def is_waiting(self) -> bool:
+        return 2 * self.waiting_bytes > self.size_bytes
+
+    @property
+    def full_share(self) -> float:
+        windows = [window for _, _, window in self.seen]
+        return sum(window.full_s for window in windows) / max(1e-9, sum(window.seconds for window in windows))
+
+
+class Sample(NamedTuple):
+    producers: list[Producer]
+    """Those that are limited by their own settings, and then the others, each with the highest throughput first."""
+    small_batches: list[SmallBatches]
 
 
 class ProducerWatch:
@@ -90,6 +135,7 @@ class ProducerWatch:
         self._metrics = metrics
         self._clock = clock
         self._clients_max = clients_max
+        self._sampled_s = clock.monotonic()
         self._followed: dict[Pipeline, _Followed] = {}
         self._queue_times: OrderedDict[tuple[str, str], tuple[float, float]] = OrderedDict()
         """The reported queue time and the time of the report, by client id and host."""
@@ -112,48 +158,58 @@ class ProducerWatch:
         if len(self._queue_times) > self._clients_max:
             self._queue_times.popitem(last=False)
 
-    def sample(self) -> list[Producer]:
-        """Return statistics for each client that has produced since the last call, highest throughput first.
-
-        Producers that are limited by their own settings come before all others.
+    def sample(self, named_max: int) -> Sample:
+        """Return statistics for up to ``named_max`` of the clients that have produced since the last call.
 
         This also starts a new sampling window on each connection, records which producers are limited, and updates
         their Prometheus metrics.
         """
         now_s = self._clock.monotonic()
-        clients: defaultdict[tuple[str, str, tuple[str, str]], list[_Seen]] = defaultdict(list)
+        seconds, self._sampled_s = now_s - self._sampled_s, now_s
+        clients = self._take_windows(now_s)
+        waiting = [one for one in clients if one.is_waiting]
+        self._metrics.waiting_producers.set(len(waiting))
+        self._metrics.producer_wait_s.inc(sum(one.full_share * one.seen[0][2].seconds for one in waiting))
+        named = nlargest(named_max, clients, key=lambda one: (one.is_waiting, one.bytes_per_s))
+        small = self._small_batches(clients, seconds) if seconds else []
+        return Sample(list(map(self._producer, named)), summarise(small, named_max))
+
+    def _take_windows(self, now_s: float) -> list[_Client]:
+        clients: dict[tuple[str, str, tuple[str, str]], _Client] = {}
         for pipeline, followed in self._followed.items():
             window = pipeline.take(now_s)
             if window.requests:
                 writer = followed.writer
-                clients[followed.client_id, writer.host, writer.software].append((followed, pipeline, window))
+                key = followed.client_id, writer.host, writer.software
+                if (client := clients.get(key)) is None:
+                    client = clients[key] = _Client([], self._queue_time(followed.client_id, writer.host, now_s))
+                client.add(followed, pipeline, window, now_s)
             else:
                 followed.waits_since_s = None
-        found = [self._client(seen, now_s) for seen in clients.values()]
-        waiting = [
-            (one, seen[0][2].seconds) for one, seen in zip(found, clients.values(), strict=True) if one.waiting_s
-        ]
-        self._metrics.waiting_producers.set(len(waiting))
-        self._metrics.producer_wait_s.inc(sum(one.full_share * seconds for one, seconds in waiting))
-        return sorted(found, key=lambda one: (one.waiting_s == 0.0, -one.bytes_per_s))
+        return list(clients.values())
 
-    def _client(self, seen: Sequence[_Seen], now_s: float) -> Producer:
-        first, pipeline, _ = max(seen, key=lambda each: each[2].size_bytes)
-        queue_s = self._queue_time(first.client_id, first.writer.host, now_s)
-        waiting_s = 0.0
-        waiting_bytes = 0
-        for followed, _, window in seen:
-            if not is_limited_by_settings(window, queue_s):
-                followed.waits_since_s = None
-            elif followed.waits_since_s is None:
-                followed.waits_since_s = now_s - window.seconds
-            else:
-                waiting_s = max(waiting_s, now_s - followed.waits_since_s)
-                waiting_bytes += window.size_bytes
-        windows = [window for _, _, window in seen]
-        size_bytes = sum(window.size_bytes for window in windows)
+    def _small_batches(self, clients: Iterable[_Client], seconds: float) -> list[SmallBatches]:
+        """Return an entry for each connection with small batches. Rates are over the whole sample, because a new
+        connection's window begins with a request and may be very short."""
+        topic_of = cache(self._topic)
+        return [
+            SmallBatches(
+                followed.client_id,
+                followed.writer.software[0][:_NAME_CHARS_MAX],
+                "" if (topic := topic_of(pipeline.topic)) is None else topic.name,
+                window.batches / seconds,
+                window.size_bytes / seconds,
+            )
+            for client in clients
+            for followed, pipeline, window in client.seen
+            if window.size_bytes < window.batches * SMALL_BYTES
+        ]
+
+    def _producer(self, client: _Client) -> Producer:
+        first, pipeline, _ = max(client.seen, key=lambda each: each[2].size_bytes)
+        windows, size_bytes = [window for _, _, window in client.seen], client.size_bytes
         software, version = (name[:_NAME_CHARS_MAX] for name in first.writer.software)
-        topic = self._topic(pipeline)
+        topic = self._topic(pipeline.topic)
         return Producer(
             client_id=first.client_id,
             host=first.writer.host,
@@ -163,24 +219,23 @@ class ProducerWatch:
             partitions=1 if topic is None else len(topic.partitions),
             is_on_bucket=topic is not None and self._router.is_on_bucket(topic),
             is_compressed=pipeline.is_compressed,
-            connections=len(seen),
-            bytes_per_s=sum(window.size_bytes / window.seconds for window in windows if window.seconds),
+            connections=len(windows),
+            bytes_per_s=client.bytes_per_s,
             under_way=max(window.depth for window in windows),
             request_bytes=size_bytes / sum(window.requests for window in windows),
             batch_bytes=size_bytes / sum(window.batches for window in windows),
             latency_s=sum(window.waited_s for window in windows) / sum(window.requests for window in windows),
-            full_share=sum(window.full_s for window in windows) / max(1e-9, sum(window.seconds for window in windows)),
-            waiting_s=waiting_s if 2 * waiting_bytes > size_bytes else 0.0,
-            queue_s=queue_s,
+            full_share=client.full_share,
+            waiting_s=client.waiting_s if client.is_waiting else 0.0,
+            queue_s=client.queue_s,
         )
 
     def _queue_time(self, client_id: str, host: str, now_s: float) -> float | None:
         seconds, reported_s = self._queue_times.get((client_id, host), (0.0, -_QUEUE_TIME_TTL_S))
         return seconds if now_s - reported_s < _QUEUE_TIME_TTL_S else None
 
-    def _topic(self, pipeline: Pipeline) -> TopicRoute | None:
+    def _topic(self, named: str | UUID | None) -> TopicRoute | None:
         """Look up the topic that was sampled from a connection's Produce requests. Return None if it does not exist."""
-        named = pipeline.topic
         return self._router.topic(named) if isinstance(named, str) else self._router.topic_by_id(named)
 
 
@@ -204,8 +259,8 @@ async def report_producers(
     while True:
         longer = stretch(nodes())
         await clock.sleep(limits.balance.report_s * longer)
-        producers = watch.sample()[: max(1, round(limits.gateway.producers_told_max / longer))]
+        producers, small_batches = watch.sample(max(1, round(limits.gateway.producers_told_max / longer)))
         if producers or has_reported:
             with suppress(RetryError):
-                await controller.report_producers(node_id, index, [asdict(one) for one in producers])
+                await controller.report_producers(node_id, index, producer_report(producers, small_batches))
                 has_reported = bool(producers)

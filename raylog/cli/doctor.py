@@ -82,10 +82,10 @@ def doctor(
 ) -> None:
     """Diagnose problems in a cluster or bucket, and suggest fixes.
 
-    Each finding is a fault or a warning. A fault affects clients or data now, or will soon. A warning points to
-    unnecessary cost or surprising behaviour.
+    Each finding is a fault, a warning or a hint. A fault affects clients or data now, or will soon. A warning points to
+    unnecessary cost or surprising behaviour. A hint points to a saving that has a price, such as latency.
 
-    Exits with status 1 if there is a fault. Warnings affect the exit status only with --strict.
+    Exits with status 1 if there is a fault. Warnings affect the exit status only with --strict, and hints never do.
     """
 
     facts: BucketFacts | ClusterFacts
@@ -122,7 +122,8 @@ def doctor(
         for branch in facts.branches:
             if not is_forgotten(branch):  # forgotten branches already appear in a finding
                 note(f"The branch {quoted(branch.url)} {described(branch)}.")
-    if any(strict or finding.severity is Severity.FAULT for finding in findings):
+    failing = {Severity.FAULT, Severity.WARNING} if strict else {Severity.FAULT}
+    if any(finding.severity in failing for finding in findings):
         raise typer.Exit(1)
 
 

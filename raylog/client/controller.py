@@ -18,6 +18,7 @@ from raylog.model.links import LINK_RESOURCE
 from raylog.model.load import PRODUCER_RESOURCE, Producer, by_client
 from raylog.model.relay_reports import RELAY_PROBE_RESOURCE, RELAY_STATUS
 from raylog.model.routing import BrokerEndpoint
+from raylog.model.small_batches import SmallBatches, reported_small_batches
 from raylog.model.standby import PRIMARY_LINK, READ_ONLY
 from raylog.model.tables import TABLE_RESOURCE
 
@@ -189,6 +190,11 @@ def producers_of(cluster: Cluster) -> list[Producer]:
     Producers whose client settings limit their throughput come first. The rest follow by descending throughput.
     """
     return by_client(map(Producer.of, _fetch_report(cluster, PRODUCER_RESOURCE, "")))
+
+
+def small_batches_of(cluster: Cluster) -> list[SmallBatches]:
+    """Return the recent senders of small batches. A client may appear once for each gateway."""
+    return reported_small_batches(_fetch_report(cluster, PRODUCER_RESOURCE, ""))
 
 
 def zone_costs_of(cluster: Cluster) -> list[ZoneCost]:

@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 from raylog.doctor.checks import (
+    batches,
     branches,
     bucket,
     bucket_mount,
@@ -19,12 +20,26 @@ from raylog.doctor.checks import (
 from raylog.doctor.facts import BucketFacts, ClusterFacts
 from raylog.doctor.findings import Finding, Severity, registered
 
-SUBJECTS = (failures, partitions, clients, zones, relay, nodes, topics, tables, standby, bucket, bucket_mount, branches)
+SUBJECTS = (
+    failures,
+    partitions,
+    clients,
+    zones,
+    relay,
+    nodes,
+    topics,
+    tables,
+    standby,
+    bucket,
+    bucket_mount,
+    branches,
+    batches,
+)
 """The modules that define checks. Importing one registers its checks. Findings of one severity are in this order."""
 
 
 def examine(facts: ClusterFacts | BucketFacts) -> list[Finding]:
-    """Run the checks and return their findings, faults first."""
+    """Run the checks and return their findings, the most severe first."""
     checks = registered(type(facts))
     found = [replace(finding, check=name) for name, check in checks.items() for finding in check(facts)]
-    return sorted(found, key=lambda finding: finding.severity is not Severity.FAULT)
+    return sorted(found, key=lambda finding: list(Severity).index(finding.severity))

@@ -14,6 +14,7 @@ from raylog.doctor.relay_facts import RelayNode
 from raylog.doctor.zone_advice import ZoneCost
 from raylog.model.config import HostPort
 from raylog.model.load import Producer
+from raylog.model.small_batches import SmallBatches
 from raylog.storage.mounts import NetworkMount
 from raylog.storage.stores.bucket_settings import BucketSettings
 
@@ -302,6 +303,8 @@ class ClusterFacts:
     """The Unix time at which the facts were collected."""
     producers: Sequence[Producer] = ()
     """The producers that gateways have seen recently."""
+    small_batches: Sequence[SmallBatches] = ()
+    """The entries of all gateways' summaries."""
     zone_costs: Sequence[ZoneCost] = ()
     """The recent traffic between zones by client, topic and cause, the largest first."""
     relay: Sequence[RelayNode] = ()

@@ -77,6 +77,8 @@ class Severity(StrEnum):
     """Clients or data are affected now, or will be soon."""
     WARNING = "warning"
     """The cluster works, but costs more than necessary or may behave unexpectedly."""
+    HINT = "hint"
+    """A saving that has a price, such as latency, and so may be unwanted. It never affects the exit status."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -12,6 +12,8 @@ from typing import Final
 from raylog.model.load import Producer
 from raylog.model.settings.client_id import LIBRDKAFKA_PARTITIONS_PER_ID, requested_brokers
 
+LINGER_S: Final = 0.1
+"""The linger time in the recommended settings."""
 _MIB: Final = 1 << 20
 _LARGE_BYTES: Final = 0.5 * _MIB
 """Requests above this size are already close to the default ``max.request.size`` of 1 MiB."""
@@ -84,11 +86,16 @@ class Advice:
         return f"{self.text}: about {float(f'{self.bytes_per_s / 1e6:.0e}'):g} MB/s"
 
 
-def library_of(producer: Producer) -> str:
-    """Return the name of the producer's client library, or "" if it is not a known one. Some libraries send no name,
+def library_of(software: str, client_id: str) -> str:
+    """Return the name of a producer's client library, or "" if it is not a known one. Some libraries send no name,
     but have a default client id."""
-    names = producer.software, producer.client_id
+    names = software, client_id
     return next((known for name in names for known in _BY_SOFTWARE if name.startswith(known)), "")
+
+
+def batch_settings(library: str) -> str:
+    """Return the settings that make a library's batches larger, worded to follow "set"."""
+    return _BY_SOFTWARE.get(library, _OTHERS).batches
 
 
 def advice(producer: Producer) -> list[Advice]:
@@ -98,7 +105,8 @@ def advice(producer: Producer) -> list[Advice]:
     """
     if not producer.waiting_s or producer.latency_s > _LATENCY_S_MAX:
         return []
-    found = list(_client_changes(producer, _BY_SOFTWARE.get(library_of(producer), _OTHERS)))
+    library = library_of(producer.software, producer.client_id)
+    found = list(_client_changes(producer, _BY_SOFTWARE.get(library, _OTHERS)))
     if producer.is_on_bucket:
         on_volume = replace(producer, is_on_bucket=False, latency_s=_VOLUME_S)
         rate = _rate(on_volume, request_bytes=producer.request_bytes)

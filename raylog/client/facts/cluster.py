@@ -23,6 +23,7 @@ from raylog.client.controller import (
     links_of,
     parent_fault_of,
     producers_of,
+    small_batches_of,
     tables_of,
     zone_costs_of,
 )
@@ -294,6 +295,7 @@ def _sample_cluster(cluster: Cluster, metrics: Sequence[str] | None, seconds: fl
         queries["branches"] = lambda: branches_of(cluster)[1]
         queries["the parent of a branch"] = lambda: parent_fault_of(cluster)
         queries["producers"] = lambda: producers_of(cluster)
+        queries["small batches"] = lambda: small_batches_of(cluster)
         queries["transaction timeouts"] = lambda: recent_timeouts(cluster, _TIMEOUTS_WITHIN_S)
         if len({broker.zone for broker in real}) > 1:
             queries["traffic between zones"] = lambda: zone_costs_of(cluster)
@@ -326,6 +328,7 @@ def _sample_cluster(cluster: Cluster, metrics: Sequence[str] | None, seconds: fl
         tables=second.found.get("tables", ()),
         now_s=time.time(),
         producers=second.found.get("producers", ()),
+        small_batches=second.found.get("small batches", ()),
         zone_costs=second.found.get("traffic between zones", ()),
         relay=relay,
         branches=second.found.get("branches", ()),

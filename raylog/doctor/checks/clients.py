@@ -135,7 +135,7 @@ def producers_that_their_settings_slow_down(cluster: ClusterFacts) -> Iterator[F
 def _finding(producers: Sequence[Producer], helps: str) -> Finding:
     names = list(dict.fromkeys(one.client_id for one in producers))
     first = producers[0]
-    client = some(names[:1]) + (f" ({library})" if (library := library_of(first)) else "")
+    client = some(names[:1]) + (f" ({library})" if (library := library_of(first.software, first.client_id)) else "")
     if len(names) == 1:
         what = f"The throughput of producer {some(names)} is limited by its own settings."
     else:

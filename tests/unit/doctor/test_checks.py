@@ -33,6 +33,7 @@ from raylog.model.config import HostPort
 from raylog.model.crossings import Cause, Crossing
 from raylog.model.load import Producer
 from raylog.model.security import ISSUER, KEYS_URL, UNVERIFIED_AUDIENCE
+from raylog.model.small_batches import SmallBatches
 from raylog.storage.mounts import NetworkMount
 from raylog.storage.stores.bucket_settings import BucketSettings, LifecycleRule
 
@@ -236,6 +237,12 @@ CASES: list[tuple[str, Any, str, Any]] = [
     ("groups-that-wait-for-each-commit", committing(12, 12), "set CommitInterval", committing(12, 6000)),
     ("groups-that-wait-for-each-commit", committing(12, 12), "for the bucket", committing(300, 900, latency_s=0.003)),
     ("groups-that-wait-for-each-commit", committing(30, 39, latency_s=0.07), "70 ms", committing(6, 6, latency_s=0.07)),
+    (
+        "small-batches",
+        ClusterFacts(small_batches=[SmallBatches("a\x1b", "kafka-python", "orders", 300, 300_000)] * 2),
+        "For 'a\\x1b', set batch_size=1000000 and linger_ms=100.",
+        ClusterFacts(small_batches=[SmallBatches("a", "kafka-python", "orders", 300, 300_000)]),
+    ),
     ("late-groups", late(7500), "'billing' is 2 h 5 min behind", late(500)),
     ("late-groups", late(3000, retention_ms="3600000"), "will delete unread records in 10 min 0 s", late(None)),
     ("late-groups", late(50, retention_ms="60000"), "in 10 s", late(40, retention_ms="60000")),

@@ -41,9 +41,9 @@ export function show(view) {
 function verdict(found) {
   const at = ` Last checked at ${clockTime(found.at_ms, { seconds: true })}.`;
   if (found.error) return h("p", { class: "bad" }, h("strong", {}, "The health check could not run."), ` ${found.error}`);
-  const faults = found.findings.filter((finding) => finding.severity === "fault").length;
-  const warnings = found.findings.length - faults;
-  const counts = [faults && counted(faults, "fault"), warnings && counted(warnings, "warning")].filter(Boolean).join(", ");
+  const number = (severity) => found.findings.filter((finding) => finding.severity === severity).length;
+  const faults = number("fault");
+  const counts = ["fault", "warning", "hint"].filter(number).map((severity) => counted(number(severity), severity)).join(", ");
   return h("p", { class: faults ? "bad" : "good" }, h("strong", {}, counts ? `${counts}.` : "Nothing needs attention."), at);
 }
 

@@ -39,5 +39,5 @@ async def test_a_client_may_tell_how_long_its_records_wait(desk) -> None:
     assert await push(desk, pushed(gauge(QUEUE_TIME, 1500.0))) is ErrorCode.none
     pipeline = desk.services.producers.follow(desk.client, desk.client_id)
     pipeline.record_responses([SimpleNamespace(received_s=0.0, size_bytes=100, batches=1)], 0, 0.0, 0.1)
-    [seen] = desk.services.producers.sample()
+    [seen] = desk.services.producers.sample(1).producers
     assert seen.queue_s == 1.5

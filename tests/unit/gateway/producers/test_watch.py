@@ -59,7 +59,7 @@ class World:
                 )
                 request = SimpleNamespace(received_s=asked_s, size_bytes=16_000, batches=1)
                 pipeline.record_responses([request] * at_once, 0, asked_s, self.now_s)
-        return self.watch.sample()
+        return self.watch.sample(20).producers
 
     def metric(self, name: str) -> float | None:
         return self.registry.get_sample_value(f"raylog_gateway_{name}")
