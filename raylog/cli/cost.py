@@ -5,6 +5,7 @@ import math
 import time
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import asdict, replace
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
@@ -34,6 +35,8 @@ if TYPE_CHECKING:
 
 cost = typer.Typer(help="Estimate the monthly cost of a workload or a running cluster.", no_args_is_help=True)
 _WAL_URLS: Final = {"object": "object:", "file": "file:///wal", "zones": "zones:s3://a,s3://b,s3://c"}
+_AUTO_COMMIT_S: Final = 5
+"""The clients' default ``auto.commit.interval.ms``."""
 
 
 @cost.command()
@@ -100,6 +103,25 @@ def estimate(
     batch: Annotated[
         str, typer.Option(metavar="SIZE", help="The mean size of a producer's batch, compressed.")
     ] = "64KiB",
+    consumers: Annotated[
+        int | None,
+        typer.Option(
+            min=0,
+            max=10**7,
+            metavar="N",
+            help="The number of consumers in all groups together. Adds their idle fetches, heartbeats and commits to "
+            "Raylog's estimate.",
+            show_default="not counted",
+        ),
+    ] = None,
+    commits: Annotated[
+        str | None,
+        typer.Option(
+            metavar="N/s",
+            help="The offset commits of all consumers together, such as 500/s.",
+            show_default=f"one every {_AUTO_COMMIT_S} s for each of --consumers",
+        ),
+    ] = None,
     keep_deleted: Annotated[
         str | None,
         typer.Option(
@@ -199,6 +221,8 @@ def estimate(
         cold=_cold_rule(cold_after, cold_reads, asked),
         file_system=file_system,
         relay=relay,
+        consumers=consumers,
+        commits_hz=_commits_hz(commits, consumers),
     )
     bills = compare(asked, place, price_file.warpstream, _wal(wal), setup)
     totals, spread = published(asked, place), dollars_range(asked, place, _wal(wal), setup)
@@ -226,9 +250,20 @@ def estimate(
         note(f"The spread of the benchmarks' results puts Raylog's total between ${low} and ${high}.")
     if setup.cold is not None:
         note("--cold-after applies only to Raylog: the other systems are priced without a cold storage class.")
+    if setup.consumers or setup.commits_hz:
+        note("--consumers and --commits apply only to Raylog: the other systems are priced without them.")
     note(f"List prices of {place.name}, {place.as_of}, from {price_file.path}.")
     if not explain:
         note("Add --explain to see how each figure is calculated.")
+
+
+def _commits_hz(text: str | None, consumers: int | None) -> float | None:
+    if text is None:
+        return None if consumers is None else consumers / _AUTO_COMMIT_S
+    with suppress(ValueError):
+        if 0 <= (commits_hz := float(text.removesuffix("/s"))) < math.inf:
+            return commits_hz
+    raise InvalidError(f"'{text}' is not a rate for --commits: write the commits of all consumers as 500/s.")
 
 
 def _cold_rule(after: str | None, read_share: float, load: Load) -> "ColdRule | None":

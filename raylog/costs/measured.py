@@ -2,11 +2,11 @@
 
 Those of gateways, leaders and nodes are from cpu.csv, and range from its lowest to its highest round. A file WAL's are
 from cpu-relay.csv, and range over its loads. The others are from compaction-cpu.csv and traffic.csv, and range over the
-middle half of their cases.
+middle half of their cases. Those of consumers and commits are from the fleet benchmark, and have no range.
 """
 
 from dataclasses import dataclass, replace
-from typing import Final
+from typing import Final, NamedTuple
 
 CPU: Final = "hyperthreads of a 2 GHz Intel Xeon"
 FANOUT: Final = 2
@@ -78,6 +78,20 @@ class Coefficients:
             serves_tail=True,
         )
 
+
+class ClientCost(NamedTuple):
+    """CPU time that a consumer causes apart from its records. Unlike the other coefficients, it includes TLS."""
+
+    gateway_us: float
+    leader_us: float
+
+
+IDLE_CONSUMER: Final = ClientCost(gateway_us=1106, leader_us=700)
+"""One second of a consumer without records: two fetches, and a third of a heartbeat."""
+IDLE_CONSUMER_LEADERS: Final = 2
+"""The number of leader processes that had this consumer's partitions."""
+COMMIT: Final = ClientCost(gateway_us=462, leader_us=760)
+"""One OffsetCommit of six partitions."""
 
 MEDIAN: Final = Coefficients(
     gateway=CpuCost(cores=0.0537, batch_ms=0.473, gb_s=11.9),

@@ -39,6 +39,9 @@ class Setup:
     file_system: str | None = None
     """The key of the regional file system that holds a file WAL and the relay."""
     relay: bool = False
+    consumers: int | None = None
+    commits_hz: float | None = None
+    """The members and the offset commits of all groups. None omits them from the estimate."""
 
 
 def compare(load: Load, region: Region, fee: Fee, wal: WalClass, setup: Setup | None = None) -> list[Bill]:
@@ -94,13 +97,16 @@ def cheapest(load: Load, region: Region, wal: WalClass, setup: Setup, measured: 
     ]
     if needs:
         return _cheapest_of(needs, region)
+    asked = f"{load.peak_mib_s:,.0f} MiB/s"
+    if setup.consumers or setup.commits_hz:
+        asked += " and these --consumers and --commits"
     if setup.processes != Processes():
         raise InvalidError(
-            f"No cluster with this --gateways or --leaders value can handle {load.peak_mib_s:,.0f} MiB/s on these "
+            f"No cluster with this --gateways or --leaders value can handle {asked} on these "
             "machine types: omit the option, or choose a larger --machine."
         )
     raise InvalidError(
-        f"No machine type in the price file can handle {load.peak_mib_s:,.0f} MiB/s with up to {NODES_MAX} nodes: "
+        f"No machine type in the price file can handle {asked} with up to {NODES_MAX} nodes: "
         "split the load across clusters, and estimate each separately."
     )
 
@@ -117,6 +123,8 @@ def _workload(load: Load, setup: Setup, mib_s: float) -> Workload:
         partitions=setup.partitions,
         batch_bytes=setup.batch_bytes,
         retention_s=load.retention_s,
+        consumers=setup.consumers or 0,
+        commits_hz=setup.commits_hz or 0.0,
     )
 
 
@@ -191,6 +199,16 @@ def _node_assumptions(peak: Workload, layout: Layout, machine: Machine, region: 
     )
     for_arm = f", and {ARM_ALLOWANCE - 1:.0%} more for Arm, on which Raylog has not been run" if machine.is_arm else ""
     yield f"CPU time is as measured on {CPU}, with {TLS_ALLOWANCE - 1:.0%} more for TLS{for_arm}."
+    if peak.consumers:
+        yield (
+            f"Apart from reading records, each of {peak.consumers:,} consumers sends heartbeats, and polls "
+            f"{layout.leaders_per_consumer(peak):.0f} of the leader processes twice a second."
+        )
+    if peak.commits_hz:
+        yield (
+            f"Consumers send {peak.commits_hz:,.8g} commits a second, of six partitions each. Their groups are spread "
+            "evenly over the leader processes, and __consumer_offsets has the same WAL as the topics."
+        )
     if not layout.head_has_leaders:
         yield (
             "One node is the Ray head. It serves clients, but runs no leader processes. With --leaders, it must "

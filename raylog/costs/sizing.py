@@ -10,7 +10,7 @@ from bisect import bisect_left
 from dataclasses import dataclass, replace
 from typing import Final
 
-from raylog.costs.measured import FANOUT, Coefficients, RoleCosts
+from raylog.costs.measured import COMMIT, FANOUT, IDLE_CONSUMER, IDLE_CONSUMER_LEADERS, Coefficients
 from raylog.costs.prices import Machine, Region
 from raylog.costs.traffic import Layout, Traffic, Workload, traffic
 from raylog.model.capacity import BUSY_MAX, Capacity
@@ -106,13 +106,13 @@ def utilisation(peak: Workload, layout: Layout, machine: Machine, region: Region
     measured, roles = layout.measured, layout.roles
     compaction_cpus = left.rewritten_bytes_s / 1e9 * measured.compaction_gb_s
     cpus = measured.node_cores + layout.gateways * roles.gateway.cores + leaders * roles.leader.cores
-    cpus += _gateway_cpus(peak, roles) / nodes + (_leader_cpus(peak, roles) + compaction_cpus) / leader_nodes
+    cpus += _gateway_cpus(peak, layout) / nodes + (_leader_cpus(peak, layout) + compaction_cpus) / leader_nodes
     return Utilisation(
         network=_node_bytes_s(peak, layout, left, nodes, leader_nodes) / (machine.network_mib_s * MIB),
         cpu=cpus * _allowance(machine) / machine.cpus,
         memory=_node_gib(layout, leaders) / (machine.memory_gib or math.inf),
         processes=max(
-            _gateways_needed(peak, machine, roles) / layout.all_gateways,
+            _gateways_needed(peak, machine, layout) / layout.all_gateways,
             _leaders_needed(peak, machine, layout, region) / layout.all_leaders,
         ),
         volume=peak.bytes_s / leader_nodes / _VOLUME_BYTES_S if layout.has_wal_volumes else 0.0,
@@ -123,20 +123,29 @@ def _allowance(machine: Machine) -> float:
     return TLS_ALLOWANCE * (ARM_ALLOWANCE if machine.is_arm else 1)
 
 
-def _gateway_cpus(peak: Workload, measured: RoleCosts) -> float:
+def _gateway_cpus(peak: Workload, layout: Layout) -> float:
     """Return the gateways' variable CPU time, assuming that producing a byte costs as much as consuming it once."""
-    return measured.gateway.variable_cores(peak.bytes_s, peak.batch_bytes) * (1 + peak.fanout) / (1 + FANOUT)
+    records = layout.roles.gateway.variable_cores(peak.bytes_s, peak.batch_bytes) * (1 + peak.fanout) / (1 + FANOUT)
+    return records + _consumer_cpus(peak, layout, IDLE_CONSUMER.gateway_us, COMMIT.gateway_us)
 
 
-def _leader_cpus(peak: Workload, measured: RoleCosts) -> float:
-    return measured.leader_cores(peak.bytes_s, peak.batch_bytes, peak.tail_reads)
+def _leader_cpus(peak: Workload, layout: Layout) -> float:
+    records = layout.roles.leader_cores(peak.bytes_s, peak.batch_bytes, peak.tail_reads)
+    return records + _consumer_cpus(peak, layout, IDLE_CONSUMER.leader_us, COMMIT.leader_us)
 
 
-def _gateways_needed(peak: Workload, machine: Machine, measured: RoleCosts) -> float:
+def _consumer_cpus(peak: Workload, layout: Layout, idle_us: float, commit_us: float) -> float:
+    """Return one role's CPU time for idle consumers and commits, before the allowance for TLS. A consumer's time is
+    assumed to grow with the leaders that it polls, beyond those in the benchmark."""
+    factor = max(1.0, layout.leaders_per_consumer(peak) / IDLE_CONSUMER_LEADERS)
+    return (peak.consumers * factor * idle_us + peak.commits_hz * commit_us) / 1e6 / TLS_ALLOWANCE
+
+
+def _gateways_needed(peak: Workload, machine: Machine, layout: Layout) -> float:
     """Return the number of gateways that the peak load needs, given that each uses at most one core."""
     allowance = _allowance(machine)
-    capacity = Capacity.across(peak.zones, measured.gateway.cores * allowance)
-    return capacity.needed(_gateway_cpus(peak, measured) * allowance)
+    capacity = Capacity.across(peak.zones, layout.roles.gateway.cores * allowance)
+    return capacity.needed(_gateway_cpus(peak, layout) * allowance)
 
 
 def _leaders_needed(peak: Workload, machine: Machine, layout: Layout, region: Region) -> float:
@@ -145,7 +154,7 @@ def _leaders_needed(peak: Workload, machine: Machine, layout: Layout, region: Re
     A leader is limited by its one core, and by the load at which the balancer moves partitions away from it.
     """
     measured, batches_hz = layout.roles, peak.bytes_s / peak.batch_bytes
-    cores = (_leader_cpus(peak, measured) + layout.all_leaders * measured.leader.cores) * _allowance(machine)
+    cores = (_leader_cpus(peak, layout) + layout.all_leaders * measured.leader.cores) * _allowance(machine)
     received_bytes_s = peak.bytes_s / (peak.zones if traffic(peak, layout, region).path == "bucket" else 1)
     sent_bytes_s = 0.0 if layout.wal.kind == "object" else peak.bytes_s * peak.tail_reads
     fetches_hz = peak.fanout * min(batches_hz, peak.partitions * FETCHES_HZ_MAX)

@@ -49,6 +49,15 @@ _BLOCK_BYTES: Final = 4096
 _ZONES_WAL_PUT_S: Final = 0.006
 """The modelled PUT latency of S3 Express. Until a record's first PUT completes, a zones WAL includes the record again
 in every further write."""
+_IDLE_FETCHES_HZ: Final = 2
+_HEARTBEATS_HZ: Final = 1 / 3
+"""The defaults of Java's and librdkafka's consumers."""
+_COMMIT_BYTES: Final = 600
+"""About the size of a batch with six committed offsets."""
+_COMMIT_REQUEST_BYTES: Final = 250
+"""About what those offsets and the member's names add to ``_EXCHANGE_BYTES``."""
+_OFFSETS_PARTITIONS: Final = 50
+"""The default of ``offsets.topic.num.partitions``, and so the most leaders that coordinate groups."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -65,6 +74,9 @@ class Workload:
     """How long records are retained. None models a cluster that is too new for retention to matter."""
     zones_per_partition: float | None = None
     """The average number of zones with consumers of a partition. None if groups assign partitions independently."""
+    consumers: int = 0
+    """The members of all groups, each of which is charged for idle fetches and heartbeats."""
+    commits_hz: float = 0.0
 
     @property
     def cross_zone_share(self) -> float:
@@ -127,6 +139,11 @@ class Layout:
         """Return whether records use the relay. Each request is assumed to have one batch, and to leave alone."""
         return self.relay and load.zones > 1 and load.batch_bytes >= self.limits.relay.chunk_bytes_min
 
+    def leaders_per_consumer(self, load: Workload) -> float:
+        """Return how many leaders a consumer polls, if its partitions are spread over as many as possible."""
+        assigned = load.partitions * load.fanout / max(1, load.consumers)
+        return max(1.0, min(assigned, load.partitions, self.all_leaders))
+
     @property
     def roles(self) -> RoleCosts:
         return self.measured.roles(self.wal.kind)
@@ -173,9 +190,10 @@ def traffic(load: Workload, layout: Layout, region: Region) -> Traffic:
     is_object_wal, measured = layout.wal.kind == "object", layout.measured
     sent_bytes_s = load.bytes_s * (1 + _HEDGED_SHARE if is_object_wal else 1)
     segments_hz = rewritten_bytes_s / layout.limits.compaction.segment_bytes
+    objects_hz = uploads.hz + slots.hz + _commit_slots_hz(load, layout, slots)
     return Traffic(
         path="bucket" if uploads.bytes_s else "leader",
-        between_zones_bytes_s=_between_zones(load, layout, uploads, slots),
+        between_zones_bytes_s=_between_zones(load, layout, uploads, slots) + _consumers_between_zones(load, layout),
         relayed_bytes_s=sum(_far_bytes_s(load, layout, uploads)) if layout.relays(load) else 0.0,
         within_zones_bytes_s=_within_zones(load, layout),
         to_bucket_bytes_s=(sent_bytes_s + rewritten_bytes_s) * _PACKET_OVERHEAD,
@@ -183,7 +201,7 @@ def traffic(load: Workload, layout: Layout, region: Region) -> Traffic:
         rewritten_bytes_s=rewritten_bytes_s,
         uploads_hz=uploads.hz,
         slots_hz=slots.hz,
-        puts_hz=(uploads.hz + slots.hz) * measured.puts_per_object + segments_hz,
+        puts_hz=objects_hz * measured.puts_per_object + segments_hz,
         gets_hz=(read_hz + rewritten_hz) * measured.gets_per_read + layout.all_leaders / common_moment.REQUEST_POLL_S,
         wal_puts_hz=layout.all_leaders * len(layout.wal.buckets) / layout.wal.zone_limits.interval_s,
         wal_bytes_s=_zones_wal_bytes_s(load, layout),
@@ -257,6 +275,12 @@ def _slots(load: Workload, layout: Layout, uploads: _Objects) -> _Objects:
     return _Objects(bytes_s, hz, _runs(load, bytes_s, hz, load.partitions / leaders))
 
 
+def _commit_slots_hz(load: Workload, layout: Layout, slots: _Objects) -> float:
+    """Estimate the slots per second that hold only offset commits. A busy leader's commits share its records' slots."""
+    unused_hz = max(0.0, 1000 / layout.wal.flush_policy.interval_ms - slots.hz / layout.all_leaders)
+    return min(load.commits_hz, unused_hz * min(layout.all_leaders, _OFFSETS_PARTITIONS))
+
+
 def _runs(load: Workload, bytes_s: float, hz: float, partitions: float) -> float:
     return min(partitions, bytes_s / hz / load.batch_bytes) if hz else 0.0
 
@@ -307,11 +331,12 @@ def _files(load: Workload, layout: Layout, uploads: _Objects) -> FileUse:
     share a write."""
     produced, fetched = _far_bytes_s(load, layout, uploads) if layout.relays(load) else (0.0, 0.0)
     to_wal, to_rings = (load.bytes_s, produced) if layout.has_shared_wal else (0.0, produced + fetched)
-    writes_hz = (to_wal + to_rings) / max(load.batch_bytes, _BLOCK_BYTES)
+    commits_hz = load.commits_hz if layout.has_shared_wal else 0.0
+    writes_hz = (to_wal + to_rings) / max(load.batch_bytes, _BLOCK_BYTES) + commits_hz
     rings = (layout.all_gateways + layout.all_leaders) * layout.limits.relay.ring_bytes if layout.relay else 0
     wals = layout.all_leaders * layout.wal.limits.capacity_bytes if layout.has_shared_wal else 0
     return FileUse(
-        written_bytes_s=to_wal + to_rings * (1 + _BLOCK_BYTES / load.batch_bytes),
+        written_bytes_s=to_wal + to_rings * (1 + _BLOCK_BYTES / load.batch_bytes) + commits_hz * _COMMIT_BYTES,
         read_bytes_s=produced + fetched + writes_hz * _BLOCK_BYTES,
         writes_hz=writes_hz,
         stored_bytes=rings + wals,
@@ -333,6 +358,13 @@ def _between_zones(load: Workload, layout: Layout, uploads: _Objects, slots: _Ob
     return records * _PACKET_OVERHEAD + descriptions + exchanges_hz * _EXCHANGE_BYTES + idle
 
 
+def _consumers_between_zones(load: Workload, layout: Layout) -> float:
+    """Return the bytes per second of idle polls, heartbeats and commits for leaders in other zones."""
+    idle_hz = load.consumers * (_IDLE_FETCHES_HZ * layout.leaders_per_consumer(load) + _HEARTBEATS_HZ)
+    bytes_s = (idle_hz + load.commits_hz) * _EXCHANGE_BYTES + load.commits_hz * _COMMIT_REQUEST_BYTES
+    return bytes_s * load.cross_zone_share
+
+
 def _within_zones(load: Workload, layout: Layout) -> float:
     """Return an upper bound of the byte rate between nodes of the same zone.
 
@@ -346,5 +378,6 @@ def _within_zones(load: Workload, layout: Layout) -> float:
 def _zones_wal_bytes_s(load: Workload, layout: Layout) -> float:
     """Return the bytes per second that leaders write to all buckets of a ``zones`` WAL. This includes duplicates: each
     write repeats a limited amount of earlier records that are not yet acknowledged."""
-    repeated = min(load.bytes_s * _ZONES_WAL_PUT_S, layout.all_leaders * PIPELINED_BYTES_MAX)
-    return (load.bytes_s + repeated / layout.wal.zone_limits.interval_s) * len(layout.wal.buckets)
+    bytes_s = load.bytes_s + load.commits_hz * _COMMIT_BYTES
+    repeated = min(bytes_s * _ZONES_WAL_PUT_S, layout.all_leaders * PIPELINED_BYTES_MAX)
+    return (bytes_s + repeated / layout.wal.zone_limits.interval_s) * len(layout.wal.buckets)

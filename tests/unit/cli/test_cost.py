@@ -132,6 +132,32 @@ def test_the_cold_storage_class_appears_only_on_request(cli: Any) -> None:
     assert seen["setup"]["cold"] == {"after_s": 2_592_000, "read_share": 0.05}
 
 
+@pytest.mark.long
+def test_consumers_and_commits_count_only_on_request_and_only_for_raylog(cli: Any) -> None:
+    def estimate(*options: str) -> dict[str, Any]:
+        return json.loads(cli("cost", "estimate", "--write", "30MiB/s", "--json", *options).out)
+
+    usual, many = estimate(), estimate("--consumers", "2000")
+    assert list(usual["setup"]) == ["partitions", "batch_bytes", "keep_deleted_s", "processes"]
+    assert many["setup"] == usual["setup"] | {"consumers": 2000, "commits_hz": 400}
+    assert many["systems"][1:] == usual["systems"][1:]
+    assert estimate("--consumers", "0")["systems"] == usual["systems"]
+    idle = estimate("--consumers", "2000", "--commits", "0/s")
+    assert usual["systems"][0]["dollars_month"] < idle["systems"][0]["dollars_month"]
+    assert idle["systems"][0]["dollars_month"] < many["systems"][0]["dollars_month"]
+
+
+@pytest.mark.long
+def test_the_manual_has_the_prices_of_small_batches_and_many_consumers(cli: Any) -> None:
+    page = (Path(__file__).parents[3] / "docs" / "cost.md").read_text(encoding="utf-8")
+    section = page.split("## Small batches and many consumers")[1].split("\n## ")[0]
+    rows = [line for line in section.splitlines() if line.startswith("| `")]
+    assert rows
+    for row in rows:
+        seen = json.loads(cli("cost", "estimate", "--write", "30MiB/s", "--json", *row.split("`")[1].split()).out)
+        assert row.endswith(f"| {seen['systems'][0]['dollars_month']:,.0f} |")
+
+
 def test_the_guide_to_long_retention_has_the_table_that_the_command_prints(cli: Any) -> None:
     page = (Path(__file__).parents[3] / "docs" / "guides" / "long-retention.md").read_text(encoding="utf-8")
     (command,) = (line for line in page.splitlines() if line.startswith("raylog cost estimate"))
@@ -152,6 +178,8 @@ def test_the_guide_to_long_retention_has_the_table_that_the_command_prints(cli: 
         (["--write", "1MiB/s", "--compression", "4"], "specify a fraction above 0"),
         (["--write", "1MiB/s", "--fanout", "inf"], "--fanout is inf"),
         (["--write", "1MiB/s", "--batch", "0"], "'0' is not a size for --batch"),
+        *((["--write", "1MiB/s", "--commits", bad], "as 500/s") for bad in ("5s", "-1", "nan", "inf/s", "")),
+        (["--write", "1MiB/s", "--commits", "1e308"], "can handle 1 MiB/s and these --consumers and --commits"),
         (["--write", "1MiB/s", "--keep-deleted", "ever"], "'ever' is not a duration for --keep-deleted"),
         (["--write", "1MiB/s", "--cold-after", "old"], "'old' is not a duration for --cold-after"),
         (["--write", "1MiB/s", "--cold-after", "36h"], "lifecycle rules count whole days"),
