@@ -16,6 +16,8 @@ from raylog.lab.servers import kafka_server, server
 from raylog.lab.servers.server import ServerError as ServerError
 
 T = TypeVar("T")
+USER, PASSWORD = "bench", "mark"
+"""The administrator of a secured server."""
 
 
 @dataclass(kw_only=True)
@@ -118,15 +120,20 @@ class SecuredServer(RaylogServer):
             issuer = trustme.CA()
             issuer.cert_pem.write_to_path(str(authority))
             issuer.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(str(certificate))
-        self.environment = {"RAYLOG_ADMIN": "bench:mark"}
-        self.client_settings = {
-            "security.protocol": "SASL_SSL",
-            "ssl.ca.location": str(authority),
-            "sasl.mechanism": "SCRAM-SHA-256",
-            "sasl.username": "bench",
-            "sasl.password": "mark",
-        }
+        self.environment = {"RAYLOG_ADMIN": f"{USER}:{PASSWORD}"}
+        self.client_settings = secured_settings(authority)
         return [*super().command(), "--sasl", f"--tls-certificate={certificate}"]
+
+
+def secured_settings(authority: Path) -> dict[str, str]:
+    """Return the librdkafka settings for a secured server whose certificate ``authority`` has issued."""
+    return {
+        "security.protocol": "SASL_SSL",
+        "ssl.ca.location": str(authority),
+        "sasl.mechanism": "SCRAM-SHA-256",
+        "sasl.username": USER,
+        "sasl.password": PASSWORD,
+    }
 
 
 @dataclass(kw_only=True)

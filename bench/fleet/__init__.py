@@ -1,0 +1,4 @@
+"""Measure the CPU time of many clients with small batches: ``python -m bench.fleet``.
+
+bench/README.md describes the method.
+"""
