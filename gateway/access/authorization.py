@@ -15,6 +15,7 @@ DescribeShareGroupOffsets, whose topics come from a session or from the coordina
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any, Final
+from uuid import UUID
 
 from raylog.gateway.access import special_rules as special
 from raylog.gateway.access.rules import (
@@ -29,6 +30,10 @@ from raylog.gateway.access.rules import (
 from raylog.gateway.context import RequestContext
 from raylog.gateway.registry import Api
 from raylog.model.acls import Operation, Resource
+from raylog.protocol.topic_produce import TopicProduce
+
+_WRITE: Final[int] = Operation.WRITE.value
+_TOPIC: Final[int] = Resource.TOPIC.value
 
 
 def authorize(api: Api, context: RequestContext, request: Any) -> HandlerResult:
@@ -37,7 +42,17 @@ def authorize(api: Api, context: RequestContext, request: Any) -> HandlerResult:
     # ACLs can be switched on while a connection is open, so this is decided for each request.
     if not (services.has_acls or services.has_registry) or api.key in _OPEN_TO_ALL:
         return api.handler(context, request)
+    if isinstance(request, TopicProduce) and _may_write(context, request.shape.topic):
+        return api.handler(context, request)
     return _RULES[api.key](api, context, request)
+
+
+def _may_write(context: RequestContext, topic: str | UUID) -> bool:
+    """Return whether the client may write to a topic, which is all that a Produce without a transaction requires."""
+    if isinstance(topic, str):
+        return context.may(_WRITE, _TOPIC, topic)
+    route = context.router.topic_by_id(topic)
+    return route is not None and context.may(_WRITE, _TOPIC, route.name)
 
 
 def _topics(

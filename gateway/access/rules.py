@@ -31,6 +31,8 @@ AUTHORIZATION_ERRORS: Final = {
     Resource.CLUSTER: ErrorCode.cluster_authorization_failed,
 }
 CLUSTER: Final = (Resource.CLUSTER, CLUSTER_NAME)
+_PARTLY_DECODED: Final = (OffsetQueries, TopicProduce)
+"""The requests of the specialised codecs. They list their ``topics``, but a refusal needs the general codec's form."""
 
 
 Rule = Callable[[Api, RequestContext, Any], HandlerResult]
@@ -46,8 +48,13 @@ def topic_of(context: RequestContext, item: Any) -> NamedResource | None:
     if isinstance(item, str):
         return Resource.TOPIC, item
     # Try the topic id first, because a struct with an id may have an empty name.
-    names = (getattr(item, field, None) for field in ("topic_id", "topic", "name", "topic_name"))
-    identifier = next(filter(None, names), "")
+    identifier = (
+        getattr(item, "topic_id", None)
+        or getattr(item, "topic", None)
+        or getattr(item, "name", None)
+        or getattr(item, "topic_name", None)
+        or ""
+    )
     if isinstance(identifier, str):
         return Resource.TOPIC, identifier
     topic = context.router.topic_by_id(identifier)
@@ -97,8 +104,9 @@ class WholeRequestRule:
             if self.unnamed is not None:
                 return self.unnamed(api, context, request)
             name = ""
-        operations = [operation for operation in (self.operation, self.or_operation) if operation is not None]
-        if any(context.may(operation, self.resource, name) for operation in operations):
+        if context.may(self.operation, self.resource, name) or (
+            self.or_operation is not None and context.may(self.or_operation, self.resource, name)
+        ):
             return self.then(api, context, request) if self.then else api.handler(context, request)
         if getattr(request, "acks", None) == 0:
             context.services.audit.denied(context, self.resource, name)
@@ -148,15 +156,17 @@ class PerItemRule:
     routing table is still the same."""
 
     def __call__(self, api: Api, context: RequestContext, request: Any) -> HandlerResult:
-        if isinstance(request, OffsetQueries | TopicProduce):
-            if all(self.may(context, topic) for topic in request.topics):
-                return api.handler(context, request)
-            request = read_request(context.frame, context.head)
         if not self.request_field:
             return transform_response(context, api.handler(context, request), self.filter_authorized)
+        is_encoded = isinstance(request, _PARTLY_DECODED)
+        for item in request.topics if is_encoded else getattr(request, self.request_field):
+            if not self.may(context, item):
+                return self._refuse(api, context, read_request(context.frame, context.head) if is_encoded else request)
+        return api.handler(context, request)
+
+    def _refuse(self, api: Api, context: RequestContext, request: Any) -> HandlerResult:
+        """Respond to a request with at least one unauthorized item."""
         allowed, refused = split(getattr(request, self.request_field), lambda item: self.may(context, item))
-        if not refused:
-            return api.handler(context, request)
         if getattr(request, "acks", None) == 0:
             for need in filter(None, (self.need(context, item) for item in refused)):
                 context.services.audit.denied(context, *need)
