@@ -7,18 +7,27 @@ offsets.
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import nullcontext
 from dataclasses import replace
+from itertools import repeat
 from typing import Any, Final, TypeVar
 
 from kio.schema.errors import ErrorCode
 
 from raylog.gateway.context import RequestContext
-from raylog.gateway.handlers.common.coordinator_requests import ask_each, ask_in_order, ask_or_error
+from raylog.gateway.handlers.common.coordinator_requests import (
+    UNANSWERED,
+    ask_each,
+    ask_in_order,
+    ask_or_error,
+    coordinator_code,
+    send_body,
+)
 from raylog.gateway.handlers.list_offsets import log_offsets
 from raylog.gateway.handlers.partitions import place_of
 from raylog.gateway.leaders.router import regrouped
-from raylog.gateway.registry import handles
+from raylog.gateway.registry import Response, handles
 from raylog.model.acls import Operation, Resource
 from raylog.partition.list_offsets import LATEST
+from raylog.protocol.commit_codec import LEADER_VERSION, encode_commit, encode_success
 from raylog.protocol.internal.coordination import qualified, unqualified
 from raylog.protocol.kafka.offsets import (
     OffsetCommitRequest,
@@ -45,6 +54,7 @@ from raylog.protocol.kafka.share_groups import (
 )
 from raylog.protocol.refusals import commit_response, refusal
 from raylog.protocol.values import NO_THROTTLE, i32, i64, to_ms, topic_name
+from raylog.protocol.wire import read_response
 from raylog.storage.in_parallel import in_parallel
 
 _Commit = TypeVar("_Commit", OffsetCommitRequest, TxnOffsetCommitRequest)
@@ -54,11 +64,12 @@ _FIRST_VERSION_WITH_LAGS: Final = 1
 _CONCURRENT_GROUPS: Final = 16
 _SLICE_PARTITIONS: Final = 500
 """A larger OffsetCommit is sent as several requests, between which the leader serves its other connections."""
+_CORRELATION_ID_BYTES: Final = 4
 
 
 @handles(OffsetCommitRequest, 2, 10)
 @handles(TxnOffsetCommitRequest, 0, 6)
-async def commit(context: RequestContext, request: _Commit) -> OffsetCommitResponse | TxnOffsetCommitResponse:
+async def commit(context: RequestContext, request: _Commit) -> Response:
     """Commit a group's offsets.
 
     Offsets of unknown topics and partitions are rejected here. The others go to the coordinator with their topic id.
@@ -69,6 +80,41 @@ async def commit(context: RequestContext, request: _Commit) -> OffsetCommitRespo
       commit adds the group to the transaction, replacing AddOffsetsToTxn), KIP-1319 (v6: topic ids, and OffsetCommit's
       errors).
     """
+    if isinstance(request, OffsetCommitRequest) and (names := _names_if_whole(context, request)):
+        return await _commit_whole(context, request, names)
+    return await _commit_parts(context, request)
+
+
+def _names_if_whole(context: RequestContext, request: OffsetCommitRequest) -> list[str] | None:
+    """Return the topics' names for the coordinator, or None if the request must be filtered or sliced."""
+    names, total = [], 0
+    for topic in request.topics:
+        route = context.router.find(topic.name, topic.topic_id)
+        total += len(topic.partitions)
+        if route is None or not topic.partitions or total > _SLICE_PARTITIONS:
+            return None
+        count = len(route.partitions)
+        for part in topic.partitions:
+            if not 0 <= part.partition_index < count:
+                return None
+        names.append(qualified(route.name, route.topic_id))
+    return names
+
+
+async def _commit_whole(context: RequestContext, request: OffsetCommitRequest, names: list[str]) -> Response:
+    """Forward the usual commit without copying its objects, and decode the response only if it has an error."""
+    body = encode_commit(request, names)
+    try:
+        frame = await send_body(context, request.group_id, body, retention_ms=to_ms(request.retention_time))
+    except UNANSWERED as error:
+        return commit_response(request, repeat(coordinator_code(error)))
+    if frame[_CORRELATION_ID_BYTES:] == encode_success(LEADER_VERSION, request.topics, names):
+        return bytes(_CORRELATION_ID_BYTES) + encode_success(context.head.api_version, request.topics)
+    response = read_response(context.head.api_key, LEADER_VERSION, frame)
+    return commit_response(request, [part.error_code for topic in response.topics for part in topic.partitions])
+
+
+async def _commit_parts(context: RequestContext, request: _Commit) -> OffsetCommitResponse | TxnOffsetCommitResponse:
     codes: list[ErrorCode | None] = []
     """The error code for each partition of the request, or None if the coordinator decides it."""
     known = []

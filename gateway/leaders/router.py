@@ -20,7 +20,6 @@ import asyncio
 from collections.abc import Collection, Coroutine, Iterable, Mapping
 from copy import copy
 from dataclasses import replace
-from functools import partial
 from typing import Any, TypeVar
 from uuid import UUID
 
@@ -45,7 +44,7 @@ from raylog.model.settings.topic_config import TopicConfig
 from raylog.protocol.internal.connection import RequestFailedError
 from raylog.protocol.internal.versions import own_version
 from raylog.protocol.topic_produce import PRODUCE
-from raylog.protocol.wire import RequestHead, encode_request, read_response, with_client_id
+from raylog.protocol.wire import encode_request, read_response
 
 
 class Router:
@@ -238,23 +237,6 @@ class Router:
         )
         self._count(channel)
         return response
-
-    def send_body(
-        self,
-        leader_id: LeaderId,
-        frame: Buffer,
-        head: RequestHead,
-        *,
-        client_id: str,
-        timeout_s: float | None = None,
-        late_check: LateCheck | None = None,
-    ) -> asyncio.Future[Buffer]:
-        """Forward a client's raw request to a leader, and return a future of the response frame.
-
-        The body is unchanged, but the header gets the given ``client_id``.
-        """
-        encode = partial(with_client_id, frame, head, client_id)
-        return self.send_encoded(leader_id, encode, timeout_s=timeout_s, late_check=late_check)
 
     def send_encoded(
         self, leader_id: LeaderId, encode: Encode, *, timeout_s: float | None, late_check: LateCheck | None

@@ -9,17 +9,23 @@ response still waits for the group's earlier appends, which include the offset.
 """
 
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import replace
 from typing import Any, cast
 
 from kio.schema.errors import ErrorCode
 
-from raylog.coordination.effects import EffectCollector, Place, TimerKind
+from raylog.coordination.effects import EffectCollector, KeyValue, Place, TimerKind
 from raylog.coordination.group import CommitRequest, Group
 from raylog.coordination.internal import ClientRequest
 from raylog.coordination.messages import NO_OFFSET, Refused
 from raylog.coordination.offsets import GroupOffsets, KnownTopic
-from raylog.coordination.records import CommittedOffset, OffsetKey, PendingKey, encode_offset, encode_pending
+from raylog.coordination.records import (
+    CommittedOffset,
+    OffsetEncoder,
+    OffsetKey,
+    PendingKey,
+    encode_offset,
+    encode_pending,
+)
 from raylog.model.ids import ProducerId, TopicId
 from raylog.protocol.kafka.offsets import (
     OffsetCommitRequest,
@@ -33,7 +39,6 @@ from raylog.protocol.kafka.offsets import (
     OffsetFetchResponseGroup,
     OffsetFetchResponsePartitions,
     OffsetFetchResponseTopics,
-    TxnOffsetCommitRequest,
     TxnOffsetCommitResponse,
 )
 from raylog.protocol.layouts import is_writable
@@ -61,15 +66,11 @@ def commit(
     session_ms = group.session_ms_after_commit(request.member_id)
     if session_ms is not None and isinstance(request, OffsetCommitRequest):
         collector.set_timer(TimerKind.SESSION, session_ms, request.member_id)
+    codes: list[ErrorCode] = []
     is_plain = isinstance(request, OffsetCommitRequest) and event.client.retention_ms is None
     skips = is_plain and _skips_repeats(collector, offsets)
-    codes = [
-        ErrorCode.none
-        if skips and _is_repeat(collector, offsets, topic, part)
-        else _commit_one(collector, offsets, event, topic, part)
-        for topic in request.topics
-        for part in topic.partitions
-    ]
+    for topic in request.topics:
+        codes += _commit_topic(collector, offsets, event, topic, skips_repeats=skips)
     return commit_response(request, codes)
 
 
@@ -94,32 +95,45 @@ def _is_repeat(collector: EffectCollector, offsets: GroupOffsets, topic: Any, pa
     )
 
 
-def _commit_one(
-    collector: EffectCollector, offsets: GroupOffsets, event: ClientRequest[CommitRequest], topic: Any, part: Any
-) -> ErrorCode:
-    request, name, partition = event.request, topic.name, part.partition_index
-    metadata = part.committed_metadata or ""
-    if len(metadata) > collector.settings.offset_metadata_bytes_max or not is_writable(metadata):
-        return ErrorCode.offset_metadata_too_large
-    is_staged = isinstance(request, TxnOffsetCommitRequest)
-    value = CommittedOffset(
-        offset=part.committed_offset,
-        leader_epoch=part.committed_leader_epoch,
-        metadata=metadata,
-        commit_timestamp_ms=offsets.commit_time_ms(name, partition, collector.now_ms, is_staged=is_staged),
-        topic_id=topic.topic_id,
-    )
-    if isinstance(request, TxnOffsetCommitRequest):
-        producer_id, epoch = ProducerId(request.producer_id), request.producer_epoch
-        offsets.stage(producer_id, epoch, name, partition, value)
-        collector.append(PendingKey(collector.group_id, producer_id, name, partition), encode_pending(epoch, value))
-        return ErrorCode.none
-    if event.client.retention_ms is not None:
-        # The request versions that carry a retention time have no leader epoch.
-        expiry_ms = min(collector.now_ms + event.client.retention_ms, _I64_MAX)
-        value = replace(value, leader_epoch=-1, expire_timestamp_ms=expiry_ms)
-    put(collector, offsets, name, partition, value)
-    return ErrorCode.none
+def _commit_topic(
+    collector: EffectCollector,
+    offsets: GroupOffsets,
+    event: ClientRequest[CommitRequest],
+    topic: Any,
+    *,
+    skips_repeats: bool,
+) -> list[ErrorCode]:
+    """Commit or stage one topic's offsets, and return an error code for each of its partitions."""
+    name, now_ms, retention_ms = topic.name, collector.now_ms, event.client.retention_ms
+    transaction = None if isinstance(event.request, OffsetCommitRequest) else event.request
+    is_staged = transaction is not None
+    expiry_ms = None if is_staged or retention_ms is None else min(now_ms + retention_ms, _I64_MAX)
+    encoder = OffsetEncoder(collector.group_id, name, topic.topic_id)
+    codes = [ErrorCode.none] * len(topic.partitions)
+    for place, part in enumerate(topic.partitions):
+        if skips_repeats and _is_repeat(collector, offsets, topic, part):
+            continue
+        partition, metadata = part.partition_index, part.committed_metadata or ""
+        if len(metadata) > collector.settings.offset_metadata_bytes_max or (metadata and not is_writable(metadata)):
+            codes[place] = ErrorCode.offset_metadata_too_large
+            continue
+        value = CommittedOffset(
+            offset=part.committed_offset,
+            # The request versions that carry a retention time have no leader epoch.
+            leader_epoch=part.committed_leader_epoch if expiry_ms is None else -1,
+            metadata=metadata,
+            commit_timestamp_ms=offsets.commit_time_ms(name, partition, now_ms, is_staged=is_staged),
+            expire_timestamp_ms=expiry_ms,
+            topic_id=topic.topic_id,
+        )
+        if transaction is None:
+            offsets.put(name, partition, value)
+            collector.records.append(KeyValue(encoder.key(partition), encoder.value(value)))
+        else:
+            producer_id, epoch = ProducerId(transaction.producer_id), transaction.producer_epoch
+            offsets.stage(producer_id, epoch, name, partition, value)
+            collector.append(PendingKey(collector.group_id, producer_id, name, partition), encode_pending(epoch, value))
+    return codes
 
 
 def codes_of(response: Any) -> dict[Place, ErrorCode]:

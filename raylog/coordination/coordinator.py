@@ -158,6 +158,9 @@ _CHECKS: Final[Mapping[type, Callable[[Any, GroupSettings], None]]] = {
 }
 """Validators that raise Refused for requests that are invalid regardless of the group's state."""
 
+_MAY_CHANGE_TYPE: Final = frozenset({JoinGroupRequest, ConsumerGroupHeartbeatRequest, StreamsGroupHeartbeatRequest})
+"""The requests that can convert an existing group to another type, or replace it."""
+
 _ALLOWS_EMPTY_GROUP_ID: Final = (
     homes.SettleGroup,
     homes.StartGroup,
@@ -205,13 +208,13 @@ class GroupCoordinator:
     # Events
 
     def handle(self, event: Event, now_ms: int) -> list[Effect]:
-        match event:
-            case ClientRequest(request=ListGroupsRequest()):
+        if isinstance(event, ClientRequest):  # class patterns are too slow for the most frequent events
+            if isinstance(event.request, ListGroupsRequest):
                 return self._reply(event.token, descriptions.listed(self._local_groups(), event.request))
-            case ClientRequest():
-                return self._request(event, now_ms)
-            case Appended():
-                return self._log.appended(event)
+            return self._request(event, now_ms)
+        if isinstance(event, Appended):
+            return self._log.appended(event)
+        match event:
             case TimerFired() if group := self.groups.get(event.key.group_id):
                 return self._change([group], now_ms, _SESSIONS[type(group)].on_timer, event.key)
             case ExpireOffsets():
@@ -288,6 +291,8 @@ class GroupCoordinator:
         ConsumerGroupHeartbeat cannot convert a classic group.
         """
         group = self.groups.get(group_id)
+        if group is not None and request.__class__ not in _MAY_CHANGE_TYPE:
+            return group
         if group is not None and _is_replaced(group, request):
             self._remove(collector, group)
             group = None

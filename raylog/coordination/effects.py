@@ -8,11 +8,13 @@ An ``EffectCollector`` gathers the effects of one event. The rules are:
 - A response is sent only when all earlier appends of its group are durable. The coordinator holds it back until
   ``Appended`` arrives (``coordinator.py``), so the leader can send each ``Reply`` immediately.
 - Setting a timer replaces any timer with the same key.
+
+Effects and events are never changed. Those of every heartbeat or commit are not frozen, which makes them cheaper.
 """
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from enum import Enum
+from enum import StrEnum
 from typing import Any, NamedTuple, Protocol
 
 from raylog.coordination.known_cluster import KnownCluster, KnownTopics
@@ -49,7 +51,7 @@ class KeyValue(NamedTuple):
     value: bytes | None
 
 
-class TimerKind(Enum):
+class TimerKind(StrEnum):
     SESSION = "session"
     """A member's session has timed out, or an issued member id was not used in time."""
     JOIN = "join"
@@ -75,14 +77,14 @@ class TimerKey(NamedTuple):
     member_id: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Reply:
     token: Token
     answer: object
     """The Kafka response to a client's request. Each internal request documents its own result."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class SetTimer:
     key: TimerKey
     delay_ms: int
@@ -93,7 +95,7 @@ class CancelTimer:
     key: TimerKey
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Append:
     """Asks the leader process to append the records to the coordinator's log as one batch, and to send ``Appended``
     once they are durable. ``ref`` is the append's sequence number."""
@@ -102,7 +104,7 @@ class Append:
     records: tuple[KeyValue, ...]
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Appended:
     """An event: the coordinator's appends up to sequence number ``ref`` are durable. ``base_offset`` is the offset of
     the first record of append ``ref``."""

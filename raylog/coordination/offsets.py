@@ -41,8 +41,10 @@ class GroupOffsets:
 
     def put(self, topic: str, partition: int, offset: CommittedOffset) -> None:
         partitions = self.committed.setdefault(topic, {})
-        self._count(topic, partitions.get(partition), offset)
-        self.committed_count += partition not in partitions
+        old = partitions.get(partition)
+        if old is None or old.topic_id is not offset.topic_id:
+            self._count(topic, old, offset)
+            self.committed_count += old is None
         partitions[partition] = offset
 
     def forget(self, topic: str, partition: int) -> bool:

@@ -17,6 +17,7 @@ version 1. That version has no topic id, so an offset with both uses version 4, 
 field 100.
 """
 
+import struct
 from dataclasses import dataclass
 from enum import Enum, auto
 from functools import partial
@@ -41,6 +42,7 @@ from raylog.protocol.layouts import (
     converted,
     structure,
 )
+from raylog.protocol.varints import compact_string
 
 
 class Part(Enum):
@@ -150,9 +152,38 @@ _KIND_OF: Final[dict[object, int]] = {
     HomeKey: 1001,
     FenceKey: 1004,
 }
+_I16, _I32, _I64 = (struct.Struct(f">{code}").pack for code in "hiq")
+_OFFSET_START: Final = struct.Struct(">hqi").pack
+"""The version, offset and leader epoch."""
+_NO_TAGS: Final = b"\0"
+_TOPIC_ID_TAG: Final = bytes([1, 0, 16])
+"""One tagged field, with tag 0 and 16 bytes."""
+
+
+class OffsetEncoder:
+    """Encodes the records of a group's offsets in one topic. The parts that they share are encoded only once."""
+
+    __slots__ = ("_key_start", "_tags")
+
+    def __init__(self, group_id: str, topic: str, topic_id: TopicId | None) -> None:
+        self._key_start = _offset_key_start(group_id, topic)
+        self._tags = _offset_tags(topic_id)
+
+    def key(self, partition: int) -> bytes:
+        return self._key_start + _I32(partition)
+
+    def value(self, value: "CommittedOffset") -> bytes:
+        return _encode_offset(value, self._tags)
+
+
+def _offset_key_start(group_id: str, topic: str) -> bytes:
+    group, name = group_id.encode(), topic.encode()
+    return b"".join((_I16(_KIND_OF[OffsetKey]), _I16(len(group)), group, _I16(len(name)), name))
 
 
 def encode_key(key: RecordKey | FenceKey) -> bytes:
+    if isinstance(key, OffsetKey):
+        return _offset_key_start(key.group_id, key.topic) + _I32(key.partition)
     kind = _KIND_OF[key[:2] if isinstance(key, GroupKey) else type(key)]
     out = Output()
     INT16.write(out, kind)
@@ -186,9 +217,10 @@ class Home(NamedTuple):
     """Whether the group has moved to this cluster. Any state left in the source cluster is then ignored."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(slots=True, kw_only=True)
 class CommittedOffset:
-    """An offset that a group has committed: OffsetCommitValue."""
+    """An offset that a group has committed: OffsetCommitValue. It is never changed, but is not frozen, because that
+    would make it several times slower to create."""
 
     offset: int
     leader_epoch: int = -1
@@ -290,8 +322,18 @@ FENCE: Final = Record("a marker fence", structure(Fence, coordinator_epoch=INT32
 
 
 def encode_offset(value: CommittedOffset) -> bytes:
-    has_expiry_alone = value.expire_timestamp_ms is not None and value.topic_id is None
-    return _OFFSET.encode(value, 1 if has_expiry_alone else 4)
+    return _encode_offset(value, _offset_tags(value.topic_id))
+
+
+def _offset_tags(topic_id: TopicId | None) -> bytes:
+    return _NO_TAGS if topic_id is None else _TOPIC_ID_TAG + topic_id.bytes
+
+
+def _encode_offset(value: CommittedOffset, tags: bytes) -> bytes:
+    if value.expire_timestamp_ms is not None:
+        return _OFFSET.encode(value, 1 if value.topic_id is None else 4)
+    start = _OFFSET_START(4, value.offset, value.leader_epoch)
+    return b"".join((start, compact_string(value.metadata), _I64(value.commit_timestamp_ms), tags))
 
 
 def decode_offset(value: bytes) -> CommittedOffset:

@@ -122,8 +122,10 @@ class StateLog:
         The records are split into batches by size. With ``is_atomic`` they form one batch, so either all or none become
         durable.
         """
-        self._log_bytes += sum([record_bytes(key, value) for key, value in records])
-        for batch in [tuple(records)] if is_atomic else _batches(records, self.settings.append_bytes_max):
+        size_bytes = sum([record_bytes(key, value) for key, value in records])
+        self._log_bytes += size_bytes
+        bytes_max = self.settings.append_bytes_max
+        for batch in [tuple(records)] if is_atomic or size_bytes <= bytes_max else _batches(records, bytes_max):
             self.last_ref += 1
             effects.append(Append(self.last_ref, batch))
         return self.last_ref

@@ -7,6 +7,7 @@ key, value and headers with varint lengths (-1 for null). All varints are zigzag
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from functools import lru_cache
 from typing import Final
 
 from raylog.model.errors import CorruptError
@@ -17,6 +18,7 @@ from raylog.protocol.varints import FieldReader, append_varint, read_varint, wra
 
 MAX_UNCOMPRESSED_BYTES: Final = 256 * 1024 * 1024
 """The default limit on the uncompressed size of a batch."""
+_NO_HEADERS: Final = b"\0"
 
 RecordHeader = tuple[str, bytes | None]
 
@@ -72,6 +74,30 @@ def encode_batch(
     )
     write_header(body, header)
     return bytes(body)
+
+
+def encode_pairs(pairs: Sequence[tuple[bytes, bytes | None]], timestamp_ms: int) -> bytes:
+    """Encode one or more keys and values as ``encode_batch`` does. This is all that a coordinator needs, and builds no
+    object per record."""
+    parts, count = [bytes(HEADER_BYTES)], len(pairs)
+    for delta, (key, value) in enumerate(pairs):
+        before_key, before_value = _pair_prefixes(delta, len(key), -1 if value is None else len(value))
+        parts += before_key, key, before_value, value or b"", _NO_HEADERS
+    body = bytearray().join(parts)
+    header = BatchHeader(0, len(body), 0, -1, MAGIC, 0, 0, count - 1, timestamp_ms, timestamp_ms, -1, -1, -1, count)
+    write_header(body, header)
+    return bytes(body)
+
+
+@lru_cache(maxsize=8192)  # a group's commits repeat the same sizes
+def _pair_prefixes(offset_delta: int, key_bytes: int, value_bytes: int) -> tuple[bytes, bytes]:
+    """Return the bytes before a record's key, and those between its key and its value."""
+    size, start, middle = bytearray(), bytearray(2), bytearray()
+    append_varint(start, offset_delta)
+    append_varint(start, key_bytes)
+    append_varint(middle, value_bytes)
+    append_varint(size, len(start) + key_bytes + len(middle) + max(value_bytes, 0) + len(_NO_HEADERS))
+    return bytes(size + start), bytes(middle)
 
 
 def compressed(batch: bytes, codec: int) -> bytes:

@@ -122,9 +122,7 @@ def response_with(response: type[R], code: ErrorCode, message: str | None = None
 
 def commit_response(request: Any, codes: Iterable[ErrorCode]) -> "OffsetCommitResponse | TxnOffsetCommitResponse":
     """Build an OffsetCommit or TxnOffsetCommit response. ``codes`` must be in the order of the request's partitions."""
-    response_type = response_class(request.__api_key__)
-    topic_type = item_type(response_type, "topics")
-    partition_type = item_type(topic_type, "partitions")
+    response_type, topic_type, partition_type = _commit_types(request.__api_key__)
     left, topics = iter(codes), []
     for topic in request.topics:
         own = [_commit_result(partition_type, part.partition_index, next(left)) for part in topic.partitions]
@@ -133,6 +131,12 @@ def commit_response(request: Any, codes: Iterable[ErrorCode]) -> "OffsetCommitRe
         throttle_time=NO_THROTTLE, topics=tuple(topics)
     )
     return response
+
+
+@cache
+def _commit_types(api_key: int) -> tuple[Any, Any, Any]:
+    topic_type = item_type(response_class(api_key), "topics")
+    return response_class(api_key), topic_type, item_type(topic_type, "partitions")
 
 
 @lru_cache(maxsize=16_384)

@@ -4,7 +4,7 @@ A field's type and metadata determine its encoding. The ``guard`` module uses th
 ``writer`` to encode them.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import MISSING, Field, dataclass, fields, is_dataclass
 from datetime import UTC, datetime, timedelta
 from functools import cache
@@ -90,17 +90,23 @@ def fields_of_kind(message: Any, kind: str) -> list[tuple[Any, str]]:
 
 def values_of_kind(message: Any, kind: str) -> set[Any]:
     """Return the distinct values of the fields that ``fields_of_kind`` finds, without a Python call per structure."""
-    return _collect_values(_field_paths(message.__class__, kind), [message], set())
+    found: set[Any] = set()
+    for name, further in _field_paths(message.__class__, kind):
+        value = getattr(message, name)
+        if not further:
+            found.add(value)
+        elif value:
+            _collect_values(further, value, found)
+    return found
 
 
-def _collect_values(ways: _FieldPaths, entities: list[Any], found: set[Any]) -> set[Any]:
+def _collect_values(ways: _FieldPaths, entities: Sequence[Any], found: set[Any]) -> None:
     for name, further in ways:
         values = map(attrgetter(name), entities)
         if further:
             _collect_values(further, [*chain.from_iterable(filter(None, values))], found)
         else:
             found.update(values)
-    return found
 
 
 def _collect_fields(ways: _FieldPaths, entity: Any, found: list[tuple[Any, str]]) -> list[tuple[Any, str]]:

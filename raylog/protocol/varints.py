@@ -1,7 +1,11 @@
 """Variable-length encodings: unsigned varints in messages, zigzag varints and length-prefixed bytes in records."""
 
+from typing import Final
+
 from raylog.model.errors import CorruptError, InvalidError
 from raylog.model.runtime.buffers import Buffer
+
+_ONE_BYTE: Final = [bytes([value]) for value in range(0x80)]
 
 
 def wrapped(value: int) -> int:
@@ -15,6 +19,23 @@ def append_uvarint(small: bytearray, value: int) -> None:
         small.append((value & 0x7F) | 0x80)
         value >>= 7
     small.append(value)
+
+
+def uvarint(value: int) -> bytes:
+    """Encode an unsigned varint."""
+    if value < 0x80:
+        return _ONE_BYTE[value]
+    encoded = bytearray()
+    append_uvarint(encoded, value)
+    return bytes(encoded)
+
+
+def compact_string(text: str | None) -> bytes:
+    """Encode a nullable string as flexible versions do (KIP-482)."""
+    if not text:
+        return b"\0" if text is None else b"\1"
+    encoded = text.encode()
+    return uvarint(len(encoded) + 1) + encoded
 
 
 def read_uvarint(frame: Buffer, position: int) -> tuple[int, int]:

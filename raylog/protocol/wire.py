@@ -167,12 +167,10 @@ def encode_response(correlation_id: int, response: Payload, version: int | None 
     return _framed(_I32.pack(correlation_id) + (b"\0" if codec.is_flexible else b""), codec.schema, response)
 
 
-def with_client_id(frame: Buffer, head: RequestHead, client_id: str, correlation_id: int) -> list[Buffer]:
-    """Return a received request as buffers to forward, with a new client id and correlation id. The request must have a
-    flexible header, whose tagged fields are dropped."""
+def with_header(api_key: int, api_version: int, body: Buffer, client_id: str, correlation_id: int) -> list[Buffer]:
+    """Return the encoded body of a flexible version's request as buffers to send."""
     name = client_id.encode()
-    start = _REQUEST.pack(head.api_key, head.api_version, correlation_id, len(name)) + name + b"\0"
-    body = memoryview(frame)[head.body_start :]
+    start = _REQUEST.pack(api_key, api_version, correlation_id, len(name)) + name + b"\0"
     return [b"".join((_I32.pack(len(start) + len(body)), start, body))]
 
 

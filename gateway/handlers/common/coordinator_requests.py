@@ -14,6 +14,7 @@ Rules:
 import asyncio
 from collections.abc import Awaitable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final, Protocol, TypeVar
 
 from kio.schema.errors import ErrorCode
@@ -29,10 +30,10 @@ from raylog.model.routing import GroupsTopic
 from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.tasks import discard_result
 from raylog.protocol.internal.connection import RequestFailedError
-from raylog.protocol.internal.coordination import ClientContext
-from raylog.protocol.internal.versions import INTERNAL_VERSIONS
+from raylog.protocol.internal.coordination import pack_client
+from raylog.protocol.internal.versions import INTERNAL_VERSIONS, Api
 from raylog.protocol.refusals import refused
-from raylog.protocol.wire import is_plain_success, read_response
+from raylog.protocol.wire import is_plain_success, read_response, with_header
 
 Name = TypeVar("Name", bound=str)
 
@@ -42,6 +43,11 @@ REBALANCE_S_MAX: Final = 330.0
 """The timeout of SyncGroup, which waits for another client. It is longer than the default of max.poll.interval.ms."""
 UNANSWERED: Final = (StaleRouteError, RetryError)
 """The errors raised when a coordinator does not respond."""
+_OLD_SUCCESSES: Final[Mapping[tuple[int, int], bytes]] = {
+    (Api.HEARTBEAT, version): bytes(4 + (4 if version else 0) + 2) for version in range(Api.HEARTBEAT.version)
+}
+"""The frames of successful Heartbeat responses in older versions, such as librdkafka's. They have a correlation id, a
+throttle time (from version 1) and an error code."""
 
 
 class OfGroup(Payload, Protocol):
@@ -148,25 +154,39 @@ async def forward_to_coordinator(
     the response can have per-member or per-topic errors, so that it is always decoded.
     """
     key, version = context.head.api_key, context.head.api_version
+    own_version = INTERNAL_VERSIONS[key]
+    is_relayed = version == own_version and not has_parts
     response: Payload
     try:
-        if version != INTERNAL_VERSIONS[key] or has_parts:
-            response = await ask(context, request.group_id, request, timeout_s=timeout_s, user=user)
-            return response
-        leader_id = _coordinator_leader(context, request.group_id, GroupsTopic)
-        client_id = _packed_client_id(context, GroupsTopic, user=user)
-        frame = await context.router.send_body(
-            leader_id,
-            context.frame,
-            context.head,
-            client_id=client_id,
-            timeout_s=timeout_s,
-            late_check=context.late_check,
-        )
+        if is_relayed:
+            body = context.frame[context.head.body_start :]
+            frame = await send_body(context, request.group_id, body, timeout_s=timeout_s, user=user)
+        else:
+            frame = await _send(context, request.group_id, request, timeout_s=timeout_s, user=user)
     except UNANSWERED as error:
         response = refused(request, coordinator_code(error), None, **otherwise)
         return response
-    return frame if is_plain_success(frame) else read_response(key, version, frame)
+    success = frame if is_relayed else _OLD_SUCCESSES.get((key, version))
+    return success if success is not None and is_plain_success(frame) else read_response(key, own_version, frame)
+
+
+def send_body(
+    context: RequestContext,
+    group_id: str,
+    body: Buffer,
+    *,
+    timeout_s: float = RESPONSE_S_MAX,
+    retention_ms: int = -1,
+    user: str | None = None,
+) -> asyncio.Future[Buffer]:
+    """Send a request of the client's API to a group coordinator, and return a future of the response frame.
+
+    ``body`` is already encoded in the coordinator's version. The call or the future raises one of ``UNANSWERED``.
+    """
+    key, leader_id = context.head.api_key, _coordinator_leader(context, group_id, GroupsTopic)
+    client_id = _packed_client_id(context, GroupsTopic, retention_ms, user=user)
+    encode = partial(with_header, key, INTERNAL_VERSIONS[key], body, client_id)
+    return context.router.send_encoded(leader_id, encode, timeout_s=timeout_s, late_check=context.late_check)
 
 
 def _coordinator_leader(context: RequestContext, name: str, coordinators: str) -> LeaderId:
@@ -295,13 +315,13 @@ def _packed_client_id(
     The string carries facts for which the request has no fields, such as the original client's id, host and API
     version.
     """
-    return ClientContext(
-        client_id=context.client_id,
-        host=context.client.host,
-        api_version=context.head.api_version,
-        partition_count=partition_count(context, coordinators),
-        retention_ms=None if retention_ms < 0 else retention_ms,
-        fresh_producer_id=fresh_producer_id,
-        user=user,
-        expected_partitions=expected_partitions,
-    ).packed()
+    return pack_client(
+        context.client_id,
+        context.client.host,
+        context.head.api_version,
+        partition_count(context, coordinators),
+        -1 if retention_ms < 0 else retention_ms,
+        fresh_producer_id,
+        user,
+        expected_partitions,
+    )

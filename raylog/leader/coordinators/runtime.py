@@ -55,7 +55,7 @@ from raylog.model.ids import TopicPartition
 from raylog.model.runtime.clock import Clock, Random
 from raylog.model.runtime.logs import RoleLogger, fields
 from raylog.protocol.batch import headers
-from raylog.protocol.records import Record, encode_batch, read_pairs
+from raylog.protocol.records import encode_pairs, read_pairs
 from raylog.protocol.turns import SHARED_TURN_S
 from raylog.storage.stores.object_store import ObjectStore
 
@@ -171,10 +171,6 @@ class CoordinatorRuntime(ABC, Generic[S, C]):
             self._queue.append((make_event, response))
         else:
             self._handle(make_event(response))
-        if response.done():  # true for nearly every heartbeat
-            self._pending.pop(response, None)
-        else:
-            response.add_done_callback(lambda done: self._pending.pop(done, None))
         return response
 
     def tell(self, event: object) -> bool:
@@ -199,7 +195,9 @@ class CoordinatorRuntime(ABC, Generic[S, C]):
                 asyncio.get_running_loop().call_soon(self._continue_retry)
                 return
             make_event, response = self._queue.popleft()
-            if not response.done():
+            if response.done():
+                self._pending.pop(response, None)
+            else:
                 self._handle(make_event(response))
 
     def _continue_retry(self) -> None:
@@ -222,7 +220,8 @@ class CoordinatorRuntime(ABC, Generic[S, C]):
 
     def _reject_all(self, error: RaylogError) -> None:
         self._queue.clear()
-        for response in list(self._pending):
+        pending, self._pending = self._pending, {}
+        for response in pending:
             if not response.done():
                 response.set_exception(error)
                 # Mark the exception as retrieved, since the client may have disconnected.
@@ -332,25 +331,25 @@ class CoordinatorRuntime(ABC, Generic[S, C]):
 
     def _run_effects(self, effects: list[Effect]) -> None:
         for effect in effects:
-            match effect:
-                case Reply():
-                    token = effect.token
-                    if isinstance(token, asyncio.Future) and not token.done():
+            if isinstance(effect, Reply):
+                token = effect.token
+                if isinstance(token, asyncio.Future):
+                    self._pending.pop(token, None)
+                    if not token.done():
                         token.set_result(effect.answer)
-                case Append():
-                    self._append(effect)
-                case SetTimer():
-                    self._timers.set(effect.key, effect.delay_ms)
-                case CancelTimer():
-                    self._timers.cancel(effect.key)
-                case TrimLog():
-                    self._tasks.begin(self._trim(effect.before_offset))
-                case _:
-                    self._tasks.begin(self._perform(effect))
+            elif isinstance(effect, SetTimer):
+                self._timers.set(effect.key, effect.delay_ms)
+            elif isinstance(effect, Append):
+                self._append(effect)
+            elif isinstance(effect, CancelTimer):
+                self._timers.cancel(effect.key)
+            elif isinstance(effect, TrimLog):
+                self._tasks.begin(self._trim(effect.before_offset))
+            else:
+                self._tasks.begin(self._perform(effect))
 
     def _append(self, append: Append) -> None:
-        now_ms = self._clock.wall_ms()
-        batch = encode_batch([Record(key=key, value=value, timestamp_ms=now_ms) for key, value in append.records])
+        batch = encode_pairs(append.records, self._clock.wall_ms())
         durable = self._log.append_internal(self._partition, batch)
         self._appends.append((append.ref, len(batch), durable))
         self._append_bytes += len(batch)

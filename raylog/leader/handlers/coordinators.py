@@ -6,6 +6,7 @@ connection's requests. For the same reason, handlers must not create tasks: thes
 """
 
 import asyncio
+import struct
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
 from itertools import chain
@@ -67,6 +68,9 @@ _WHILE_LOADING: Final[Mapping[int, ErrorCode]] = {
     Api.SYNC_GROUP: ErrorCode.rebalance_in_progress,
 }
 """The codes that clients get in place of COORDINATOR_LOAD_IN_PROGRESS."""
+_HEARTBEAT_SUCCESS: Final = bytes(1 + 4 + 2 + 1)
+"""The header's tagged fields, the throttle time, the error code and the body's tagged fields."""
+_SIZE_AND_CORRELATION_ID: Final = struct.Struct(">ii")
 
 
 def handles_internal(*api_keys: int) -> Callable[[_H], _H]:
@@ -92,7 +96,6 @@ def code_of(error: StaleRouteError | RetryError) -> ErrorCode:
     Api.CONSUMER_GROUP_HEARTBEAT,
     Api.DELETE_SHARE_GROUP_OFFSETS,
     Api.END_TXN,
-    Api.HEARTBEAT,
     Api.JOIN_GROUP,
     Api.LEAVE_GROUP,
     Api.OFFSET_DELETE,
@@ -102,8 +105,27 @@ def code_of(error: StaleRouteError | RetryError) -> ErrorCode:
     Api.SYNC_GROUP,
 )
 async def ask_coordinator(leader: LeaderContext, call: Call) -> Payload:
+    return count_errors(leader, call, await coordinator_response(leader, call))
+
+
+def coordinator_response(leader: LeaderContext, call: Call) -> Awaitable[Any]:
+    """Submit a request about one group or transactional id. The caller counts the errors in its response."""
     request = call.request.body
-    return await _response(leader, call, request, _ask(leader, call, _name_of(call, request), request))
+    return _response(call, request, _ask(leader, call, _name_of(call, request), request))
+
+
+def respond_encoded(call: Call, rest: bytes) -> None:
+    """Send a response, given the bytes that follow its correlation id."""
+    call.respond(_SIZE_AND_CORRELATION_ID.pack(4 + len(rest), call.head.correlation_id) + rest)
+
+
+@handles_internal(Api.HEARTBEAT)
+async def heartbeat(leader: LeaderContext, call: Call) -> Payload | None:
+    response = await coordinator_response(leader, call)
+    if response.error_code:
+        return count_errors(leader, call, response)
+    respond_encoded(call, _HEARTBEAT_SUCCESS)
+    return None
 
 
 @handles_internal(Api.STREAMS_GROUP_HEARTBEAT)
@@ -120,7 +142,10 @@ async def ask_coordinators(leader: LeaderContext, call: Call) -> Payload:
     request, lists = call.request.body, _BATCHED_APIS[call.head.api_key]
     parts = [(each, replace(request, **{lists.asked: (each,)})) for each in getattr(request, lists.asked)]
     asked = [_ask(leader, call, _name_of(call, each), part) for each, part in parts]
-    responses = [await _response(leader, call, part, one) for (_, part), one in zip(parts, asked, strict=True)]
+    responses = [
+        count_errors(leader, call, await _response(call, part, one))
+        for (_, part), one in zip(parts, asked, strict=True)
+    ]
     if not responses:
         return refused(request, ErrorCode.none)  # type: ignore[no-any-return]
     entries = chain.from_iterable(getattr(response, lists.answered) for response in responses)
@@ -197,18 +222,19 @@ def _ask(leader: LeaderContext, call: Call, name: str, request: Any) -> Awaitabl
         return failed
 
 
-async def _response(leader: LeaderContext, call: Call, request: Any, asked: Awaitable[Any]) -> Payload:
-    """Await the coordinator's response, or build an error response if the coordinator is elsewhere or loading.
-
-    The response's errors are counted in the metrics.
-    """
+async def _response(call: Call, request: Any, asked: Awaitable[Any]) -> Any:
+    """Await the coordinator's response, or build an error response if the coordinator is elsewhere or loading."""
     try:
-        response = await asked
+        return await asked
     except (StaleRouteError, RetryError) as error:
         key, code = call.head.api_key, code_of(error)
         if code is ErrorCode.coordinator_load_in_progress:
             code = _WHILE_LOADING.get(key, code)
-        response = transactions.refusal(request, code) if key in _TRANSACTION_APIS else refusal(request, code)
+        return transactions.refusal(request, code) if key in _TRANSACTION_APIS else refusal(request, code)
+
+
+def count_errors(leader: LeaderContext, call: Call, response: Payload) -> Payload:
+    """Count a response's errors in the metrics, and return it."""
     for code in error_codes(response):
         leader.environment.metrics.error(call.head.api_key, code.name)
-    return response  # type: ignore[no-any-return]
+    return response

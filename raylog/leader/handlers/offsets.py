@@ -14,10 +14,18 @@ from kio.static.protocol import Payload
 from raylog.coordination.effects import Place
 from raylog.coordination.internal import group_partition
 from raylog.leader.context import LeaderContext
-from raylog.leader.handlers.coordinators import ask_coordinator, ask_coordinators, handles_internal
+from raylog.leader.handlers.coordinators import (
+    ask_coordinator,
+    ask_coordinators,
+    coordinator_response,
+    count_errors,
+    handles_internal,
+    respond_encoded,
+)
 from raylog.leader.requests.call import Call
 from raylog.leader.write.transaction_verifier import Writer
 from raylog.model.routing import GroupsTopic
+from raylog.protocol.commit_codec import LEADER_VERSION, encode_success
 from raylog.protocol.gather import GatherBuffer
 from raylog.protocol.internal.coordination import qualified
 from raylog.protocol.internal.versions import Api
@@ -33,8 +41,16 @@ _STEP_PARTITIONS: Final = 1_000
 
 
 @handles_internal(Api.OFFSET_COMMIT)
-async def offset_commit(leader: LeaderContext, call: Call) -> Payload:
-    return _with_names(await ask_coordinator(leader, call))  # type: ignore[no-any-return]
+async def offset_commit(leader: LeaderContext, call: Call) -> Payload | None:
+    response = await coordinator_response(leader, call)
+    names = []
+    for topic in response.topics:
+        names.append(qualified(topic.name, topic.topic_id))
+        for part in topic.partitions:
+            if part.error_code:
+                return _with_names(count_errors(leader, call, response))  # type: ignore[no-any-return]
+    respond_encoded(call, encode_success(LEADER_VERSION, response.topics, names))
+    return None
 
 
 @handles_internal(Api.TXN_OFFSET_COMMIT)

@@ -78,12 +78,16 @@ class ClientContext:
         return f"/{self.host}"
 
     def packed(self) -> str:
-        retention_ms = _NO_RETENTION if self.retention_ms is None else self.retention_ms
-        numbers = f"{self.partition_count}/{self.api_version}/{retention_ms}/{self.fresh_producer_id}"
-        host = _PARTITION_SEPARATOR.join([self.host, *map(str, self.expected_partitions)])
-        host = host if self.user is None else f"{host}{_USER_SEPARATOR}{quote(self.user, safe='')}"
-        start = f"{numbers}/{host}/"
-        return start + self.client_id.encode()[: max(0, _PACKED_BYTES_MAX - len(start))].decode(errors="ignore")
+        return pack_client(
+            self.client_id,
+            self.host,
+            self.api_version,
+            self.partition_count,
+            _NO_RETENTION if self.retention_ms is None else self.retention_ms,
+            self.fresh_producer_id,
+            self.user,
+            self.expected_partitions,
+        )
 
     @classmethod
     @lru_cache(maxsize=4096)  # all requests of a client repeat the same context, and most are heartbeats
@@ -111,6 +115,32 @@ class ClientContext:
             user=unquote(user) if of_user else None,
             expected_partitions=expected_partitions,
         )
+
+
+def pack_client(
+    client_id: str,
+    host: str,
+    api_version: int,
+    partition_count: int,
+    retention_ms: int,
+    fresh_producer_id: int,
+    user: str | None,
+    expected_partitions: tuple[int, ...],
+) -> str:
+    """Pack the fields of a ``ClientContext`` without creating one. A ``retention_ms`` of -1 stands for None."""
+    if expected_partitions:
+        host = _PARTITION_SEPARATOR.join([host, *map(str, expected_partitions)])
+    if user is not None:
+        host = f"{host}{_USER_SEPARATOR}{_quoted(user)}"
+    start = f"{partition_count}/{api_version}/{retention_ms}/{fresh_producer_id}/{host}/"
+    if len(start) + 4 * len(client_id) <= _PACKED_BYTES_MAX:  # a character has at most four bytes
+        return start + client_id
+    return start + client_id.encode()[: max(0, _PACKED_BYTES_MAX - len(start))].decode(errors="ignore")
+
+
+@lru_cache(maxsize=1024)
+def _quoted(user: str) -> str:
+    return quote(user, safe="")
 
 
 def pack_topic_ids(hex_ids: Iterable[str]) -> str:

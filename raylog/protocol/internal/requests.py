@@ -13,10 +13,17 @@ from raylog.protocol.fetch_codec import FETCH_KEY, RawFetch, fetch_codec
 from raylog.protocol.internal.coordination import ClientContext, JoinsInSource, unpack_topic_ids, unqualified
 from raylog.protocol.internal.reads import FarFetch, SlotRead
 from raylog.protocol.internal.versions import JOIN_IN_SOURCE, Api
+from raylog.protocol.kafka.offsets import OffsetCommitRequestTopic, TxnOffsetCommitRequestTopic
 from raylog.protocol.list_offsets_codec import read_any_request
 from raylog.protocol.wire import RequestHead, read_request
 
 _FOR_COORDINATORS: Final = frozenset(Api) - {Api.WRITE_TXN_MARKERS, Api.DESCRIBE_PRODUCERS}
+_HEARTBEATS: Final = frozenset({Api.HEARTBEAT, Api.CONSUMER_GROUP_HEARTBEAT})
+_TOPIC_CLASSES: Final[dict[int, Any]] = {
+    Api.OFFSET_COMMIT: OffsetCommitRequestTopic,
+    Api.TXN_OFFSET_COMMIT: TxnOffsetCommitRequestTopic,
+}
+_set_frozen: Final[Any] = object.__setattr__
 _PLANS: Final[str] = FarFetch.PLANS.value
 _BOUNDS: Final[str] = FarFetch.BOUNDS.value
 _BATCHES: Final[str] = FarFetch.BATCHES.value
@@ -84,8 +91,11 @@ def read_leader_request(frame: Buffer, head: RequestHead) -> Any:
 
 def _for_coordinator(head: RequestHead, body: Any) -> CoordinatorRequest:
     key, client = head.api_key, ClientContext.unpacked(head.client_id)
-    if key in (Api.OFFSET_COMMIT, Api.TXN_OFFSET_COMMIT):
-        return CoordinatorRequest(client, _with_ids(body))
+    if key in _HEARTBEATS:
+        return CoordinatorRequest(client, body)
+    if key in _TOPIC_CLASSES:
+        _split_names(body)
+        return CoordinatorRequest(client, body)
     if key == Api.OFFSET_FETCH:
         groups = [each if each.topics is None else _with_ids(each) for each in body.groups]
         return CoordinatorRequest(client, replace(body, groups=tuple(groups)))
@@ -98,8 +108,17 @@ def _for_coordinator(head: RequestHead, body: Any) -> CoordinatorRequest:
     return CoordinatorRequest(client, body)
 
 
+def _split_names(commit: Any) -> None:
+    """Do the work of ``_with_ids`` for a newly decoded commit, which is changed in place because a copy is slow."""
+    topics = []
+    for topic in commit.topics:
+        name, topic_id = unqualified(topic.name)
+        topics.append(_TOPIC_CLASSES[commit.__api_key__](name=name, topic_id=topic_id, partitions=topic.partitions))
+    _set_frozen(commit, "topics", tuple(topics))
+
+
 def _with_ids(asked: Any) -> Any:
-    """Return a copy of an offset request, or of one group's entry in it, with topic names and ids in separate fields.
+    """Return a copy of one group's entry in an OffsetFetch request, with topic names and ids in separate fields.
 
     Gateways send both packed into the name field. Raises InvalidError if that field is malformed.
     """

@@ -1,6 +1,7 @@
 """Records of ``__consumer_offsets`` are those of Kafka's schemas, in every version that may lie in the topic."""
 
 from dataclasses import replace
+from random import Random
 from uuid import UUID
 
 import pytest
@@ -8,9 +9,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raylog.coordination.records import (
+    _KEYS,
+    _OFFSET,
     GENERATION,
     CommittedOffset,
     GroupKey,
+    OffsetEncoder,
     OffsetKey,
     Part,
     PersistedGroup,
@@ -21,6 +25,8 @@ from raylog.coordination.records import (
     encode_offset,
 )
 from raylog.model.errors import CorruptError
+from raylog.protocol.layouts import Output
+from raylog.protocol.records import Record, encode_batch, encode_pairs
 
 TEXT = st.text(max_size=20)
 I32 = st.integers(-(2**31), 2**31 - 1)
@@ -76,6 +82,37 @@ def test_groups_come_back(group: PersistedGroup) -> None:
 def test_keys_come_back(group_id: str, topic: str, partition: int) -> None:
     for key in (OffsetKey(group_id, topic, partition), GroupKey("classic", Part.GENERATION, group_id)):
         assert decode_key(encode_key(key)) == key
+
+
+def test_offsets_are_encoded_as_their_layouts_define() -> None:
+    rng = Random(1)
+    for _ in range(300):
+        group, topic, metadata = (rng.choice("aé🙂") * rng.choice((0, 1, 63, 126, 127, 5000)) for _ in range(3))
+        key = OffsetKey(group, topic, rng.randrange(-(2**31), 2**31))
+        value = CommittedOffset(
+            offset=rng.randrange(-(2**63), 2**63),
+            leader_epoch=rng.randrange(-(2**31), 2**31),
+            metadata=metadata,
+            commit_timestamp_ms=rng.randrange(-(2**63), 2**63),
+            topic_id=rng.choice((None, UUID(int=rng.getrandbits(128)))),
+        )
+        encoder, out = OffsetEncoder(group, topic, value.topic_id), Output()
+        _KEYS[1].write(out, key)
+        assert encoder.key(key.partition) == encode_key(key) == b"\0\1" + out.data
+        assert encoder.value(value) == encode_offset(value) == _OFFSET.encode(value)
+
+
+def test_a_coordinators_batch_equals_that_of_the_general_encoder() -> None:
+    rng = Random(1)
+
+    def some_bytes() -> bytes:
+        return rng.randbytes(rng.choice((0, 63, 64, 8192, rng.randrange(70))))
+
+    for _ in range(60):
+        pairs = [(some_bytes(), rng.choice((None, some_bytes()))) for _ in range(rng.choice((1, 6, 70)))]
+        now_ms = rng.getrandbits(42)
+        records = [Record(key=key, value=value, timestamp_ms=now_ms) for key, value in pairs]
+        assert encode_pairs(pairs, now_ms) == encode_batch(records)
 
 
 def test_an_offset_key_byte_for_byte() -> None:

@@ -41,8 +41,8 @@ from raylog.protocol.wire import (
     request_schema,
     response_correlation_id,
     response_schema,
-    with_client_id,
     with_correlation_id,
+    with_header,
 )
 
 # The share-group and streams-group APIs are not served, but their kio schemas are still checked.
@@ -457,7 +457,7 @@ def test_a_request_is_forwarded_with_another_client_id_and_no_tagged_fields() ->
     sent = b"".join(encode_request(request, correlation_id=7, client_id="client"))[4:]
     tagged = sent.replace(b"client\x00", b"client\x01\x05\x02ab")
     for frame in (sent, tagged):
-        passed = b"".join(with_client_id(frame, request_head(frame), "50/4/-1/-1/host/client", 9))
+        passed = b"".join(with_header(12, 4, frame[request_head(frame).body_start :], "50/4/-1/-1/host/client", 9))
         assert int.from_bytes(passed[:4], "big") == len(passed) - 4
         head, found = decode_request(passed[4:])
         assert (head.correlation_id, head.client_id, found) == (9, "50/4/-1/-1/host/client", request)

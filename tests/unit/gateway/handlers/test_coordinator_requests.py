@@ -17,7 +17,9 @@ from raylog.model.routing import EMPTY_ROUTING_TABLE, BrokerEndpoint
 from raylog.protocol.internal.coordination import ClientContext
 from raylog.protocol.internal.versions import INTERNAL_VERSIONS, Api
 from raylog.protocol.messages import make, request_types
+from raylog.protocol.refusals import refused
 from raylog.protocol.values import ms, ms64
+from raylog.protocol.wire import decode_response, encode_request, encode_response, read_request, request_head
 
 GROUP = "readers"
 VERSIONS = {
@@ -174,6 +176,24 @@ async def test_what_the_leader_of_the_groups_partition_is_told(world: Any, api_k
         for request in leader.requests:
             topics = request.topics if api_key == Api.OFFSET_COMMIT else request.groups[0].topics
             assert topics[0].name == f"{topic_id.hex}:orders"
+
+
+@pytest.mark.parametrize("code", [ErrorCode.none, ErrorCode.rebalance_in_progress])
+@pytest.mark.parametrize("api_key", [Api.HEARTBEAT, Api.OFFSET_COMMIT])
+async def test_each_version_gets_the_coordinators_result(world: Any, api_key: int, code: ErrorCode) -> None:
+    def response_to(request: Any) -> Any:
+        frame = b"".join(encode_request(request, correlation_id=1))[4:]
+        response = refused(read_request(frame, request_head(frame)), code)
+        encoded = b"".join(encode_response(1, response, request.__version__))[4:]
+        return decode_response(api_key, request.__version__, encoded)[1]
+
+    await world.leader(1, lambda _, request: response_to(request))
+    topic_id = await world.topic("orders", [1])
+    await world.topic("__consumer_offsets", [1])
+    client = await world.client()
+    for version in VERSIONS[api_key]:
+        request = request_for(api_key, version, "orders", topic_id)
+        assert await client.ask(request) == response_to(request)
 
 
 async def test_requests_of_a_connection_reach_a_coordinator_in_their_order(world: Any) -> None:
