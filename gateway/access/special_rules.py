@@ -47,7 +47,7 @@ _TOPIC_DENIED: Final = ErrorCode.topic_authorization_failed
 _TOPICS: Final = PerItemRule(
     operation=Operation.DESCRIBE, request_field="topics", response_field="topics", need=topic_of
 )
-DESCRIBED_GROUPS: Final = PerItemRule(
+DESCRIBED_GROUPS: Final[PerItemRule] = PerItemRule(
     operation=Operation.DESCRIBE, request_field="groups", response_field="groups", need=group_of
 )
 
@@ -127,10 +127,12 @@ def _config_resource(context: RequestContext, item: Any) -> NamedResource:
             return CLUSTER
 
 
-DESCRIBED_CONFIGS: Final = _ConfigRule(
+DESCRIBED_CONFIGS: Final[PerItemRule] = _ConfigRule(
     operation=Operation.DESCRIBE_CONFIGS, request_field="resources", response_field="results", need=_config_resource
 )
-ALTERED_CONFIGS: Final = replace(DESCRIBED_CONFIGS, operation=Operation.ALTER_CONFIGS, response_field="responses")
+ALTERED_CONFIGS: Final[PerItemRule] = replace(
+    DESCRIBED_CONFIGS, operation=Operation.ALTER_CONFIGS, response_field="responses"
+)
 
 _COORDINATED: Final[dict[int, Resource]] = {0: Resource.GROUP, 1: Resource.TRANSACTIONAL_ID}
 """The resource type for each FindCoordinator key type. The handler rejects all other key types."""
@@ -223,10 +225,10 @@ def _described_topics(description: Any) -> set[str]:
     return {name for node in nodes for name in (*node.source_topics, node.sink_topic) if name is not None}
 
 
-subscribed_topics: Final = _subscribing(lambda request: request.subscribed_topic_names or ())
-topology_topics: Final = _subscribing(lambda request: _topics_of(request.topology))
-describe_consumer_groups: Final = _describing(_assigned_topics)
-describe_streams_groups: Final = _describing(
+subscribed_topics: Final[Rule] = _subscribing(lambda request: request.subscribed_topic_names or ())
+topology_topics: Final[Rule] = _subscribing(lambda request: _topics_of(request.topology))
+describe_consumer_groups: Final[Rule] = _describing(_assigned_topics)
+describe_streams_groups: Final[Rule] = _describing(
     lambda group: _topics_of(group.topology) | _described_topics(getattr(group, "topology_description", None))
 )
 
