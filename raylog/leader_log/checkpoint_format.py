@@ -58,8 +58,9 @@ _INDEX_SCHEMA: Final = pa.schema(
     ]
 )
 _PRODUCER_COLUMNS: Final = ("row", "producer_id", "producer_epoch", "coordinator_epoch", "transaction_first_offset")
+_BATCH_COLUMNS: Final = ("base_sequence", "last_sequence", "base_offset", "last_offset", "timestamp_ms")
 _PRODUCERS_SCHEMA: Final = pa.schema(
-    [pa.field(name, pa.int64(), nullable=False) for name in (*_PRODUCER_COLUMNS, *ProducerBatch._fields)]
+    [pa.field(name, pa.int64(), nullable=False) for name in (*_PRODUCER_COLUMNS, *_BATCH_COLUMNS)]
 )
 ROW_BYTES: Final = sum(field.type.byte_width for field in _INDEX_SCHEMA)
 """The size of an open index row in a checkpoint."""
@@ -281,8 +282,9 @@ def _column(code: str, column: Any) -> "array[int]":
 def _encode_producers(producers: Sequence[ProducerSnapshot]) -> bytes:
     values = array("q")
     for p in producers:
+        head = [p.producer_id, p.producer_epoch, p.coordinator_epoch, p.transaction_first_offset]
         for batch in p.batches or (_NO_BATCH,):
-            values.extend((p.producer_id, p.producer_epoch, p.coordinator_epoch, p.transaction_first_offset, *batch))
+            values.fromlist(head + batch.values())
     return values.tobytes()
 
 

@@ -41,7 +41,7 @@ def changes_since(state: FlushedState, handed_log_start_offset: int, handed_end_
                 producer.producer_epoch,
                 producer.coordinator_epoch,
                 producer.transaction_first_offset,
-                [list(batch) for batch in producer.batches],
+                [batch.values() for batch in producer.batches],
             ]
             for producer in state.producers.appended_since(handed_end_offset)
         ],

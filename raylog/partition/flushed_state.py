@@ -12,7 +12,7 @@ from raylog.model.errors import CorruptError
 from raylog.partition.leader_epochs import LeaderEpochs
 from raylog.partition.offset_index import SEGMENT, STAMPED_UPLOAD, UPLOAD, IndexEntry, IndexSnapshot, OffsetIndex
 from raylog.partition.outcomes import AbortedTransaction
-from raylog.partition.producer_state import ProducerBatch, ProducerSnapshot, ProducerStates
+from raylog.partition.producer_state import ProducerSnapshot, ProducerStates
 from raylog.partition.transactions import Transactions, TransactionsSnapshot
 from raylog.storage.data_object import IndexRow, ProducerRow
 from raylog.storage.slot_events import Clean, SealPart, SwapRow, TransactionsChanged, Unseal
@@ -56,41 +56,19 @@ class FlushedState:
         CorruptError if their offsets do not continue from the previous slot."""
         begins_at = self.end_offset
         for row in rows:
-            (
-                _,
-                partition,
-                first_offset,
-                last_offset,
-                position,
-                size_bytes,
-                newest_ms,
-                record_count,
-                epoch,
-                upload,
-                stamped,
-            ) = row
+            _, _, first_offset, last_offset, position, size_bytes, newest_ms, count, epoch, upload, stamped = row
             if first_offset != self.end_offset and not self.end_offset < first_offset == self.log_start_offset:
                 raise CorruptError(
-                    f"Slot {slot} of leader {leader_id} continues partition {partition} of topic {row.topic_id} at "
-                    f"offset {first_offset}, but offset {self.end_offset} was expected."
+                    f"Slot {slot} of leader {leader_id} continues partition {row.partition} of topic {row.topic_id} "
+                    f"at offset {first_offset}, but offset {self.end_offset} was expected."
                 )
             self.end_offset = last_offset + 1
             self.epochs.assign(epoch, first_offset)
+            source = (STAMPED_UPLOAD if stamped else UPLOAD) if upload else leader_id
             self.index.append(
-                IndexEntry(
-                    (STAMPED_UPLOAD if stamped else UPLOAD) if upload else leader_id,
-                    upload or slot,
-                    position,
-                    size_bytes,
-                    first_offset,
-                    last_offset,
-                    newest_ms,
-                    epoch,
-                    record_count,
-                )
+                (source, upload or slot, position, size_bytes, first_offset, last_offset, newest_ms, epoch, count)
             )
-        for producer in producers:
-            self.producers.record(producer.producer_id, producer.producer_epoch, producer_batch(producer))
+        self.producers.record_rows(producers)
         if transactions is not None:
             self.producers.apply(transactions)
             self.transactions.apply(transactions)
@@ -184,7 +162,3 @@ def _entries(segment: int, rows: Sequence[SwapRow]) -> Iterator[IndexEntry]:
         yield IndexEntry(
             SEGMENT, segment, position, size_bytes, first_offset, last_offset, max_timestamp_ms, epoch, record_count
         )
-
-
-def producer_batch(row: ProducerRow) -> ProducerBatch:
-    return ProducerBatch(row.base_sequence, row.last_sequence, row.base_offset, row.last_offset, row.timestamp_ms)

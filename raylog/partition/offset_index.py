@@ -143,12 +143,12 @@ class OffsetIndex:
         """The last offset in the index, or -1 if the index is empty."""
         return self._lasts[-1] if self._lasts else -1
 
-    def append(self, entry: IndexEntry) -> None:
-        """Add a run after all others."""
-        assert self.last_offset < entry.first_offset <= entry.last_offset and entry.size_bytes > 0, entry
-        for column, value in zip(self._columns, entry, strict=True):
-            column.append(value)
-        self._open_bytes += entry.size_bytes
+    def append(self, entry: tuple[int, int, int, int, int, int, int, int, int]) -> None:
+        """Add a run after all others. It is an ``IndexEntry``, or a plain tuple of its fields, which is cheaper."""
+        assert self.last_offset < entry[_FIRST] <= entry[_LAST] and entry[_SIZE] > 0, entry
+        for place, column in enumerate(self._columns):
+            column.append(entry[place])
+        self._open_bytes += entry[_SIZE]
 
     def is_sealed(self, offset: int) -> bool:
         """Return whether the row that contains ``offset``, or else the next row, is sealed."""

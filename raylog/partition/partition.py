@@ -24,7 +24,6 @@ from raylog.model.ids import Changes, LeaderEpoch
 from raylog.model.runtime.buffers import Buffer
 from raylog.partition.changes import changes_since
 from raylog.partition.copied import CopiedBatch, marker_in
-from raylog.partition.flushed_state import producer_batch
 from raylog.partition.outcomes import (
     NO_EPOCH,
     NO_TIMESTAMP_MS,
@@ -74,8 +73,7 @@ class Partition(PartitionView):
         self._flushed.apply(leader_id, slot, rows, producers, transactions)
         for row in rows:
             self._epochs.assign(row.leader_epoch, row.first_offset)
-        for producer in producers:
-            self._producers.record(producer.producer_id, producer.producer_epoch, producer_batch(producer))
+        self._producers.record_rows(producers)
         if transactions is not None:
             self._producers.apply(transactions)
             self._transactions.apply(transactions)

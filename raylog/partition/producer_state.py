@@ -15,16 +15,16 @@ The rules are those of Kafka 4:
 - A transaction marker may bump the epoch (KIP-890). The next batch then starts at sequence 0.
 """
 
-from collections import deque
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
-from typing import Final, NamedTuple
+from typing import Final
 
 from kio.schema.errors import ErrorCode
 
 from raylog.model.settings.config_key import UNLIMITED
 from raylog.partition.outcomes import Rejected
 from raylog.protocol.batch import BatchHeader
+from raylog.storage.data_object import ProducerRow
 from raylog.storage.slot_events import Marker, TransactionsChanged
 
 WINDOW_BATCHES: Final = 5
@@ -33,8 +33,10 @@ to send again."""
 _SEQUENCE_LIMIT: Final = 2**31
 
 
-class ProducerBatch(NamedTuple):
-    """The sequence numbers and offsets of an idempotent producer's appended batch, kept to recognise retries."""
+@dataclass(slots=True, init=False)
+class ProducerBatch:
+    """The sequence numbers and offsets of an idempotent producer's appended batch, kept to recognise retries.
+    Snapshots share it with the live state, so it must not be changed."""
 
     base_sequence: int
     last_sequence: int
@@ -42,6 +44,19 @@ class ProducerBatch(NamedTuple):
     last_offset: int
     timestamp_ms: int
     """The broker's time of the append."""
+
+    def __init__(
+        self, base_sequence: int, last_sequence: int, base_offset: int, last_offset: int, timestamp_ms: int
+    ) -> None:
+        self.base_sequence = base_sequence
+        self.last_sequence = last_sequence
+        self.base_offset = base_offset
+        self.last_offset = last_offset
+        self.timestamp_ms = timestamp_ms
+
+    def values(self) -> list[int]:
+        """Return the constructor's arguments, as checkpoints and partition moves store them."""
+        return [self.base_sequence, self.last_sequence, self.base_offset, self.last_offset, self.timestamp_ms]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -70,7 +85,7 @@ class ProducerEntry:
 
     def __init__(self, epoch: int) -> None:
         self.epoch = epoch
-        self.batches: deque[ProducerBatch] = deque(maxlen=WINDOW_BATCHES)
+        self.batches: list[ProducerBatch] = []
         self.coordinator_epoch = -1
         self.transaction_first_offset = -1
         self.last_offset = -1
@@ -79,6 +94,8 @@ class ProducerEntry:
         """When the producer's latest batch or marker was appended, by the broker's clock, or -1 if unknown."""
 
     def add(self, batch: ProducerBatch) -> None:
+        if len(self.batches) == WINDOW_BATCHES:
+            self.batches.pop(0)
         self.batches.append(batch)
         self.last_offset, self.last_timestamp_ms = batch.last_offset, batch.timestamp_ms
 
@@ -144,6 +161,14 @@ class ProducerStates:
         """Remember an appended batch as its producer's latest, for sequence checks and duplicate detection. The batch
         is not validated, because a replay must accept whatever the log contains."""
         self._touch(producer_id, producer_epoch).add(batch)
+
+    def record_rows(self, rows: Iterable[ProducerRow]) -> None:
+        """Record the batches of a durable slot."""
+        for row in rows:
+            batch = ProducerBatch(
+                row.base_sequence, row.last_sequence, row.base_offset, row.last_offset, row.timestamp_ms
+            )
+            self.record(row.producer_id, row.producer_epoch, batch)
 
     def begin(self, producer_id: int, producer_epoch: int, first_offset: int) -> None:
         """Record that the producer opened a transaction with the batch at ``first_offset``."""
