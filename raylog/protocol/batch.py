@@ -235,8 +235,10 @@ def patched(records: Buffer, header: BatchHeader, base_offset: int, leader_epoch
     ``bytes``. A large one becomes a new 16-byte prefix and a zero-copy view of the rest."""
     position, size_bytes = header.position, header.size_bytes
     prefix = PREFIX.pack(base_offset, size_bytes - LENGTH_END, leader_epoch)
-    rest = memoryview(records)[position + PREFIX_BYTES : position + size_bytes]
-    return (prefix + rest,) if size_bytes <= _JOIN_BYTES else (prefix, rest)
+    start, end = position + PREFIX_BYTES, position + size_bytes
+    if size_bytes <= _JOIN_BYTES:
+        return (prefix + records[start:end],)
+    return prefix, memoryview(records)[start:end]
 
 
 def assigned(run: Buffer, first_offset: int, leader_epoch: int, append_time_ms: int = -1) -> bytes:

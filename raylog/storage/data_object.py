@@ -103,7 +103,7 @@ class _TableEncoder:
         if not rows:
             return b""
         topic_ids, *numbers = islice(zip(*rows, strict=True), self._column_count - len(last))
-        batch = self._batches.batch(([topic_id.bytes for topic_id in topic_ids], *numbers, *last))
+        batch = self._batches.batch(([topic_id.int.to_bytes(16) for topic_id in topic_ids], *numbers, *last))
         return b"".join((self._schema_bytes, batch.serialize(), _END_OF_STREAM))
 
 

@@ -18,6 +18,12 @@ _IOV_MAX: Final = 1024
 
 def write_at(fd: int, buffers: Sequence[Buffer], position: int) -> int:
     """Write the buffers consecutively from ``position``, and return the end position."""
+    size_bytes = 0
+    for buffer in buffers:
+        size_bytes += buffer.nbytes if isinstance(buffer, memoryview) else len(buffer)
+    # Most WAL commits need one call, and no view of each buffer. After a short write, everything is written again.
+    if 0 < size_bytes <= PIECE_BYTES and len(buffers) <= _IOV_MAX and os.pwritev(fd, buffers, position) == size_bytes:
+        return position + size_bytes
     for piece in pieces(buffers):
         position = write_piece(fd, piece, position)
     return position

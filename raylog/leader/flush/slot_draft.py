@@ -11,7 +11,6 @@ append order.
 import asyncio
 import math
 from bisect import bisect_left
-from collections import deque
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
@@ -29,7 +28,8 @@ from raylog.storage.slot_events import SlotEvent
 _SMALL_BYTES: Final = 4096
 """Buffers smaller than this are coalesced by copying. Larger ones are kept by reference."""
 
-_CHUNK_BYTES: Final = 256 * 1024
+_CHUNK_BYTES: Final = 16 * 1024
+"""Small buffers are joined once they reach this size, so that little is left to copy when the slot is cut."""
 
 
 class Content:
@@ -38,17 +38,20 @@ class Content:
     Writing a slot made of hundreds of thousands of buffers would block the event loop.
     """
 
-    __slots__ = ("_parts", "_small")
+    __slots__ = ("_parts", "_small", "_small_bytes")
 
     def __init__(self) -> None:
         self._parts: list[Buffer] = []
-        self._small = bytearray()
+        self._small: list[Buffer] = []
+        self._small_bytes = 0
 
     def add(self, parts: tuple[Buffer, ...]) -> None:
         for part in parts:
-            if len(part) < _SMALL_BYTES:
-                self._small += part
-                if len(self._small) >= _CHUNK_BYTES:
+            size_bytes = len(part)
+            if size_bytes < _SMALL_BYTES:
+                self._small.append(part)
+                self._small_bytes += size_bytes
+                if self._small_bytes >= _CHUNK_BYTES:
                     self._end_small()
             else:
                 self._end_small()
@@ -56,7 +59,7 @@ class Content:
 
     def parts(self) -> list[Buffer]:
         """Return the batch data collected so far, as buffers in order. The caller may still call ``add`` afterwards."""
-        return [*self._parts, bytes(self._small)]
+        return self._parts + self._small
 
     def whole(self) -> list[Buffer]:
         """Return all the collected batch data, as buffers in order. The caller must not call ``add`` afterwards."""
@@ -65,8 +68,9 @@ class Content:
 
     def _end_small(self) -> None:
         if self._small:
-            self._parts.append(self._small)
-            self._small = bytearray()
+            self._parts.append(b"".join(self._small))
+            self._small.clear()
+            self._small_bytes = 0
 
 
 class Run:
@@ -128,7 +132,7 @@ class PartitionRuns:
         """The batches' bytes. Empty if they are kept only in the WAL, to save memory."""
         self.size_bytes = 0
         self.runs: list[Run] = []
-        self.producers: dict[int, deque[PlacedBatch]] = {}
+        self.producers: dict[int, list[PlacedBatch]] = {}
         self.transactions: SlotTransactions | None = None
         """The changes to the partition's transactions, or None if there are none."""
         self.row_count = 0
@@ -169,9 +173,11 @@ class PartitionRuns:
         if batch.producer_id >= 0 and not batch.attributes & CONTROL:
             kept = self.producers.get(batch.producer_id)
             if kept is None:
-                kept = self.producers[batch.producer_id] = deque(maxlen=WINDOW_BATCHES)
+                kept = self.producers[batch.producer_id] = []
             if len(kept) < WINDOW_BATCHES:
                 self.row_count += 1
+            else:
+                kept.pop(0)
             kept.append(replace(batch, parts=()) if is_spilled else batch)
 
     def run_at(self, offset: int) -> Run | None:

@@ -120,7 +120,7 @@ class UnflushedReader:
         sizes = {partition: held.size_bytes for partition, held in cut.draft.partitions.items()}
         if {partition: sum(map(len, body)) for partition, body in read.bodies.items()} != sizes:
             raise CorruptError("The batches read back from the WAL do not match those written to it.")
-        return [part for partition in cut.draft.partitions for part in read.bodies[partition]]
+        return [part for partition in cut.partitions for part in read.bodies[partition]]
 
     def settled(self, draft: SlotDraft) -> None:
         """Drop a slot's batches from the cache of WAL reads, now that consumers can read them from the bucket."""

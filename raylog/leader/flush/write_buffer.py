@@ -24,6 +24,9 @@ from raylog.storage.slot_events import SlotEvent, TransactionsChanged
 from raylog.storage.slot_format import RECORD_BYTES
 
 _NO_LIMIT: Final = 1 << 62
+_new_tuple: Final = tuple.__new__
+"""Builds a named tuple from all its fields without its constructor, which runs in the interpreter. With many
+partitions, a slot has about as many rows as batches."""
 
 
 class SlotRows(NamedTuple):
@@ -44,7 +47,7 @@ class Cut:
     """The slot's batches. Empty if they were not kept in memory and must be read back from the WAL."""
     meta: SlotMeta
     partitions: dict[TopicPartition, SlotRows]
-    """The partitions with batches in this slot."""
+    """The partitions with batches in this slot, in the order of its body."""
 
     @property
     def body_bytes(self) -> int:
@@ -283,17 +286,14 @@ class WriteBuffer:
         events = draft.events
         start = RECORD_BYTES
         # Sorted, so that a compaction job finds its range of partitions in one range of the slot.
-        draft.partitions = dict(
-            sorted(draft.partitions.items(), key=lambda item: (item[0].topic_id.int, item[0].partition))
-        )
-        for partition, held in draft.partitions.items():
+        for partition, held in sorted(draft.partitions.items(), key=_slot_order):
             rows = [_index_row(partition, run, start) for run in held.runs]
             batches = [_producer_row(partition, batch) for kept in held.producers.values() for batch in kept]
             transactions = None
             if held.transactions is not None:
                 transactions = held.transactions.event(partition)
                 events = [*events, transactions]
-            partitions[partition] = SlotRows(rows, batches, transactions)
+            partitions[partition] = _new_tuple(SlotRows, (rows, batches, transactions))
             index.extend(rows)
             marks += [run.marks for run in held.runs if run.marks]
             producers.extend(batches)
@@ -327,8 +327,12 @@ class WriteBuffer:
         self._current = SlotDraft()
 
 
+def _slot_order(item: tuple[TopicPartition, PartitionRuns]) -> tuple[int, int]:
+    return item[0].topic_id.int, item[0].partition
+
+
 def _index_row(partition: TopicPartition, run: Run, start: int) -> IndexRow:
-    return IndexRow(
+    values = (
         partition.topic_id,
         partition.partition,
         run.first_offset,
@@ -341,10 +345,11 @@ def _index_row(partition: TopicPartition, run: Run, start: int) -> IndexRow:
         run.upload,
         int(run.needs_stamp),
     )
+    return _new_tuple(IndexRow, values)
 
 
 def _producer_row(partition: TopicPartition, batch: PlacedBatch) -> ProducerRow:
-    return ProducerRow(
+    values = (
         partition.topic_id,
         partition.partition,
         ProducerId(batch.producer_id),
@@ -355,3 +360,4 @@ def _producer_row(partition: TopicPartition, batch: PlacedBatch) -> ProducerRow:
         batch.last_offset,
         batch.append_time_ms,
     )
+    return _new_tuple(ProducerRow, values)

@@ -124,7 +124,7 @@ def encode_entry_header(entry: WalEntry, epoch: LogEpoch, generation: int) -> by
     (``entry.parts``) after it, without copying."""
     topic_id, partition = entry.partition
     length = entry.size_bytes | _TAKE_OVER if entry.is_take_over else entry.size_bytes
-    head = _ENTRY.pack(length, epoch, generation, entry.lsn, topic_id.bytes, partition)
+    head = _ENTRY.pack(length, epoch, generation, entry.lsn, topic_id.int.to_bytes(16, "big"), partition)
     crc = crc32c(head)
     for part in entry.parts:
         crc = crc32c(part, crc)

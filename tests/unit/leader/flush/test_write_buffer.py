@@ -1,10 +1,12 @@
 """Cuts of the write buffer: bodies, rows and producers agree; events come before the batches that follow them."""
 
+from itertools import accumulate, pairwise
 from uuid import UUID
 
 from hypothesis import given
 from hypothesis import strategies as st
 
+from raylog.leader.flush.slot_draft import Content
 from raylog.leader.flush.write_buffer import WriteBuffer
 from raylog.model.ids import Lsn, TopicId, TopicPartition
 from raylog.partition.outcomes import PlacedBatch
@@ -119,3 +121,15 @@ def test_batches_of_an_upload_share_a_row_only_if_they_get_the_same_stamp():
         buffer.add(offset + 1, partition, (batch,), write_by_s=1.0)
     rows = [(row.first_offset, row.last_offset, row.max_timestamp_ms, row.stamped) for row in buffer.cut().meta.index]
     assert rows == [(0, 1, 7, 0), (2, 3, 7, 1), (4, 4, 8, 1)]
+
+
+@given(st.lists(st.sampled_from([0, 16, 1000, 4095, 4096, 20_000]), max_size=60))
+def test_content_keeps_its_order_in_few_buffers(sizes: list[int]) -> None:
+    content, parts = Content(), [bytes([number]) * size for number, size in enumerate(sizes)]
+    seen = []
+    for part in parts:
+        seen.append(content.parts())
+        content.add((part,))
+    whole = content.whole()
+    assert [b"".join(each) for each in (*seen, whole)] == list(accumulate(parts, initial=b""))
+    assert all(len(first) + len(second) >= 4096 for first, second in pairwise(whole))
