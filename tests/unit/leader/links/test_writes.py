@@ -305,7 +305,7 @@ async def test_retries_are_deduplicated_even_if_a_killed_source_does_not_recogni
     for batch in batches:
         linked.logs[0].produce(batch)  # forwarded earlier, but the responses were lost
     known = linked.logs[0].producers.get(1)
-    known.batches = type(known.batches)([known.batches[-1]], maxlen=5)
+    del known.batches[:-1]
     for offset, batch in enumerate(batches):
         assert await until_taken(client, kit.produce_request({0: batch})) == (ErrorCode.none, offset)
     monkeypatch.setattr("raylog.leader.links.partition_writes._DOUBT_S", 0.1)
