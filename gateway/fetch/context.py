@@ -1,6 +1,9 @@
 """The services and limits that a Fetch uses."""
 
+from collections import defaultdict
+
 from raylog.gateway.fetch.plan_cache import PlanCache
+from raylog.gateway.fetch.pulse import LeaderPulse
 from raylog.gateway.fetch.share_sessions import ShareCursors
 from raylog.gateway.fetch.zone_tail import ZoneTail
 from raylog.gateway.leaders.budget import Budget
@@ -53,6 +56,7 @@ class FetchServices:
         """The memory budget for records being read from the bucket, and for responses that clients have not read
         yet."""
         self.tail = ZoneTail(leaders, peers, capacity_bytes=limits.tail_copies_bytes)
+        self.pulses: defaultdict[LeaderId, LeaderPulse] = defaultdict(LeaderPulse)
         self.subscribed_partitions = 0
         self._last_number = 0
 

@@ -9,7 +9,8 @@ Each partition is in one of three states:
 
 A fetch needs the response to an *awaited* poll. A *standing* poll may outlast its fetch, and the next fetch takes it
 over. What it brings in between counts against the memory budget for responses, and is dropped after
-``gateway.plan_s_max``. A standing poll waits half as long, and a leader that has been silent gets an awaited one.
+``gateway.plan_s_max``. A standing poll waits half as long, and a leader that has been silent gets an awaited one. A
+standing poll that names no partition may *park*, and then serves many fetches (``gateway.fetch.pulse``).
 
 A fetch takes records from a limited number of partitions, or a consumer that is behind on very many would time out
 before its first response. The others are *passed over*: they queue for later fetches, and are not polled meanwhile.
@@ -46,6 +47,7 @@ from raylog.protocol.fetch_codec import (
     PartitionResult,
     RawFetch,
 )
+from raylog.protocol.internal.reads import MAY_PARK
 
 WAIT_MS_MIN: Final = 100
 """The shortest wait of a standing poll, and of a fetch that relies on one. A poll needs a round trip to report what the
@@ -68,6 +70,10 @@ class Poll:
         self.is_awaited = is_awaited
         self.sent_s = now_s
 
+    @property
+    def may_park(self) -> bool:
+        return self.request.rack_id == MAY_PARK
+
 
 class LeaderFeed:
     def __init__(
@@ -85,6 +91,9 @@ class LeaderFeed:
         self._context = context
         self._services = context.services
         self._leader_id = leader_id
+        self._pulse = context.services.pulses[leader_id]
+        self._fresh_s: float = context.services.limits.plan_s_max
+        self._standing_ms: int = max(WAIT_MS_MIN, int(self._fresh_s * 500))
         self._changed = changed
         self._due: dict[Subscribed, None] = {}
         self._is_due_sorted = True
@@ -164,9 +173,10 @@ class LeaderFeed:
         if self._full_until_s is not None and now_s >= self._full_until_s:
             self._full_until_s = None
             self._resubscribe()
-        since_s = now_s - self._services.limits.plan_s_max
+        since_s = now_s - self._fresh_s
         has_watched = len(self.entries) > len(self._due) + len(self.held)
-        self.must_ask = has_watched and (self.must_ask or self._heard_s <= since_s)
+        heard_s = self._pulse.heard_s if self._poll is not None and self._poll.may_park else self._heard_s
+        self.must_ask = has_watched and (self.must_ask or heard_s <= since_s)
         if self._passed_over:
             self._take_turns()
         self._use_cached_plans(since_s)
@@ -213,6 +223,16 @@ class LeaderFeed:
     def fits_one_poll(self) -> bool:
         return self._full_until_s is not None or len(self._due) + len(self.held) <= POLL_PARTITIONS_MAX
 
+    def can_park(self, max_wait_ms: int) -> bool:
+        """Return whether an unchanged fetch that waits this long is served best by a parked poll."""
+        if self._due or self.held or self.must_ask or self._full_until_s is not None:
+            return False
+        if not WAIT_MS_MIN <= max_wait_ms <= self._standing_ms:
+            return False
+        if self._poll is not None:
+            return self._poll.may_park
+        return self._pulse.has_other_lookout(self._context.reader, self._services.clock.monotonic())
+
     def refresh(self) -> None:
         """Make the fetch ask the leader for the present state of all partitions."""
         self._release_held()
@@ -242,8 +262,7 @@ class LeaderFeed:
             or poll.request.max_bytes > max(1, self._context.bytes_max)
             or not all(entry.named_in for entry in held)
         ):
-            wait_ms = max(WAIT_MS_MIN, int(self._services.limits.plan_s_max * 500))
-            self._send(wait_ms, min_bytes, max(self._share_bytes, min_bytes), held, is_awaited=False)
+            self._send(self._standing_ms, min_bytes, max(self._share_bytes, min_bytes), held, is_awaited=False)
 
     def give_up(self) -> None:
         """Fail the partitions of a leader that is blocking the responses of others."""
@@ -277,12 +296,17 @@ class LeaderFeed:
             entry.named_in, entry.is_watched = self._polls, self._full_until_s is None
         request.topics = leader_codec(self._context).encode_topics([entry.position for entry in named])
         self.must_ask = bool(self._due)
+        now_s = self._services.clock.monotonic()
+        if not (named or is_awaited) and self._pulse.has_other_lookout(self._context.reader, now_s):
+            request.rack_id = MAY_PARK
+        elif 0 < wait_ms <= self._standing_ms:
+            self._pulse.volunteer(self._context.reader, now_s, wait_ms / 1000)
         try:
             response = send(self._context, self._leader_id, request, linger_s=self._linger_s(request, named))
         except StaleRouteError as error:
             self._fail(unanswered_code(error))
             return
-        poll = self._poll = Poll(self._polls, request, named, is_awaited, self._services.clock.monotonic())
+        poll = self._poll = Poll(self._polls, request, named, is_awaited, now_s)
         self._in_flight[poll] = response
         response.add_done_callback(partial(self._poll_ended, poll))
 
@@ -350,6 +374,7 @@ class LeaderFeed:
                 self._resubscribe()
             return
         now_s, request = self._services.clock.monotonic(), poll.request
+        self._pulse.heard_s = now_s
         is_last, are_all_current = poll is self._poll, True
         for key, result in fetched.results.items():
             entry = self.entries.get(key)
@@ -450,7 +475,7 @@ class LeaderFeed:
             return
         self._carried_bytes = sum([inline_bytes(response) for response in self.held.values()])
         self._services.response_budget.take(self._carried_bytes)
-        self._expiry = asyncio.get_running_loop().call_later(self._services.limits.plan_s_max, self._expire)
+        self._expiry = asyncio.get_running_loop().call_later(self._fresh_s, self._expire)
 
     def _expire(self) -> None:
         self._stop_carrying()

@@ -7,7 +7,8 @@ until it has ``min_bytes``, a partition has an error, or ``max_wait`` expires. R
   leaders together have them, at least one has its share and responds.
 - A standing poll says nothing about fewer bytes than it waits for, nor about the last round trip. So a fetch with
   ``min_bytes`` above 1 or a short ``max_wait`` begins by asking every leader.
-- The only leader of a fetch does the waiting itself, so that the fetch costs one round trip.
+- The only leader of a fetch does the waiting itself, so that the fetch costs one round trip. An idle consumer's
+  fetch needs none if its poll can park.
 - Once one leader's partitions are known, the others get ``gateway.straggler_s_max``, and then their partitions fail.
 """
 
@@ -44,7 +45,7 @@ class FetchWait:
             await self._take_present_state()
             return
         is_lacking = self._lacking_bytes() > 0
-        if is_lacking and len(feeds) == 1 and feeds[0].fits_one_poll:
+        if is_lacking and len(feeds) == 1 and feeds[0].fits_one_poll and not self._can_park(feeds[0]):
             feeds[0].refresh()
             feeds[0].ask(self._max_wait_ms, self._wanted_bytes)
             while feeds[0].is_awaited:
@@ -57,6 +58,9 @@ class FetchWait:
             else:
                 feed.keep_watching()
         await self._wait_for_bytes()
+
+    def _can_park(self, feed: LeaderFeed) -> bool:
+        return self._wanted_bytes == 1 and feed.can_park(self._max_wait_ms)
 
     async def _take_present_state(self) -> None:
         await self._hear_from_all()

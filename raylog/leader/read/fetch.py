@@ -54,7 +54,7 @@ from raylog.protocol.fetch_codec import (
     RawFetch,
 )
 from raylog.protocol.gather import FILE_BYTES_MIN, RecordsParts
-from raylog.protocol.internal.reads import INLINE_BYTES_MAX
+from raylog.protocol.internal.reads import INLINE_BYTES_MAX, MAY_PARK, PARKED_S_MAX
 from raylog.protocol.internal.requests import LeaderFetch
 from raylog.protocol.kafka.records import AbortedTransaction, DivergingEpoch
 from raylog.protocol.values import i32, i64, producer_id
@@ -63,6 +63,8 @@ from raylog.storage.read_plan import ObjectRange, encode_read_plan
 _AHEAD_WAIT_S_MAX: Final = 0.5
 """The longest wait for a fetch that is ahead of a linked partition's copy. Appends to that partition do not wake it, so
 it must poll."""
+_TIMER_S_MIN: Final = 0.001
+"""uvloop rounds a delay to milliseconds, so a shorter timer would fire again and again until its deadline."""
 _CLOSE_BEHIND_MS: Final = 10_000
 """A consumer counts as close behind the producers while it reads records younger than this. Older records may be read
 repeatedly, so they are better served from a file even if the first reader has to wait for the disk."""
@@ -81,6 +83,7 @@ class Fetch:
         "is_unreadable",
         "max_bytes",
         "max_wait_s",
+        "may_park",
         "min_bytes",
         "read_committed",
         "sealed",
@@ -107,6 +110,7 @@ class Fetch:
         self.max_bytes = min(request.max_bytes, limits.fetch_bytes_max)
         self.min_bytes: int = min(request.min_bytes, self.max_bytes) if self.wants_records else request.min_bytes
         self.max_wait_s = min(request.max_wait_ms, limits.fetch_wait_ms_max) / 1000
+        self.may_park = not targets and request.rack_id == MAY_PARK
         self.read_committed = request.read_committed
         self.targets = targets
         """The partitions that the request names."""
@@ -268,7 +272,9 @@ class Fetcher:
         """
         self._ready += self._waits.gained(hosted, size_bytes, stable_bytes)
         for subscription in self._subscriptions.mark_ready(hosted):
-            if hosted not in subscription.ahead:
+            if subscription.is_parked:
+                self._ready += self._waits.failed(subscription)
+            elif hosted not in subscription.ahead:
                 self._ready += self._waits.gained(subscription, size_bytes, stable_bytes)
 
     def failed(self, hosted: HostedPartition) -> None:
@@ -303,12 +309,19 @@ class Fetcher:
             return
         if self._timer is not None:
             self._timer.cancel()
-        delay = max(0.0, deadline - self._clock.monotonic())
+        delay = max(_TIMER_S_MIN, deadline - self._clock.monotonic())
         self._timer, self._timer_at = asyncio.get_running_loop().call_later(delay, self._expire), deadline
 
     def _expire(self) -> None:
         self._timer = None
-        self._ready += self._waits.expire(self._clock.monotonic())
+        now_s = self._clock.monotonic()
+        for fetch in self._waits.expire(now_s):
+            subscription = fetch.subscription
+            if fetch.may_park and subscription is not None and not (subscription.is_parked or subscription.ready):
+                subscription.is_parked = True
+                self._waits.add(fetch, [subscription], lacking_bytes=1, deadline=now_s + PARKED_S_MAX)
+            else:
+                self._ready.append(fetch)
         self.respond_to_ready()
         self._set_timer()
 

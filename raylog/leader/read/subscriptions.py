@@ -8,6 +8,7 @@ the gateway chooses the session id. Epoch 1 starts the subscription from scratch
   leader epoch cannot change while it is served.
 - A partition stays watched only if the response shows the consumer at its end. Otherwise the gateway names it again,
   because only the gateway knows which records have reached the client.
+- A poll that may park is not answered at ``max_wait`` if its response would be empty. Any change then ends it.
 - A new poll ends the previous one with an empty response, and takes over its partitions.
 - A subscription ends with its connection, or when it is no longer polled. The next poll then gets
   FETCH_SESSION_ID_NOT_FOUND. A poll that exceeds ``leader.subscribed_partitions_max`` gets session id 0 and no error.
@@ -67,6 +68,7 @@ class Subscription:
         self.targets: dict[PartitionKey, Target] = {}
         self.poll: Call | None = None
         """The poll that has no response yet."""
+        self.is_parked = False
         self.named: dict[Target, None] = {}
         """The partitions that this poll names. None of them is in ``ready``."""
         self.ready: dict[Target, None] = {}
@@ -122,6 +124,7 @@ class Subscriptions:
         for target in named:
             self._watch(subscription, target)
         subscription.poll, subscription.named = call, dict.fromkeys(named)
+        subscription.is_parked = False
         subscription.next_epoch += 1
         self._polled_s[subscription] = self._clock.monotonic()
         self._polled_s.move_to_end(subscription)
