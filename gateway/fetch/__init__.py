@@ -7,7 +7,7 @@ fetch passes through these modules, in this order:
 2. ``subscription`` applies the changes in the request, the routes and the ACLs to the ``subscribed`` partitions.
 3. ``waiting`` decides which leaders to poll, and when the fetch is complete. A ``leader_feed`` polls one leader through
    ``leader_requests``, unless the ``plan_cache`` has a partition's read plan. The leader's ``pulse`` lets the polls of
-   idle consumers stay parked.
+   idle consumers stay parked, and ``alarms`` end the waits.
 4. ``planned_reads`` reads the records of read plans from the bucket. ``zone_tail`` reads unflushed records from other
    zones, once per zone, and ``tail_copies`` caches them.
 5. ``responses`` encodes the response.

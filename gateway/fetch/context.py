@@ -2,6 +2,7 @@
 
 from collections import defaultdict
 
+from raylog.gateway.fetch.alarms import Alarms
 from raylog.gateway.fetch.plan_cache import PlanCache
 from raylog.gateway.fetch.pulse import LeaderPulse
 from raylog.gateway.fetch.share_sessions import ShareCursors
@@ -56,6 +57,7 @@ class FetchServices:
         """The memory budget for records being read from the bucket, and for responses that clients have not read
         yet."""
         self.tail = ZoneTail(leaders, peers, capacity_bytes=limits.tail_copies_bytes)
+        self.alarms = Alarms()
         self.pulses: defaultdict[LeaderId, LeaderPulse] = defaultdict(LeaderPulse)
         self.subscribed_partitions = 0
         self._last_number = 0
@@ -86,6 +88,8 @@ class FetchContext:
     def __init__(self, services: FetchServices, head: RequestHead, bytes_max: int, read_committed: bool) -> None:
         self.services = services
         self.head = head
+        self.version: int = head.api_version
+        self.client_id: str = head.client_id or ""
         self.bytes_max = bytes_max
         """The maximum size of the records in the response. Only the first batch may exceed it."""
         self.read_committed = read_committed
@@ -95,11 +99,6 @@ class FetchContext:
     @property
     def router(self) -> Router:
         return self.services.leaders.router
-
-    @property
-    def client_id(self) -> str:
-        """The client's id from the request, or an empty string if it has none."""
-        return self.head.client_id or ""
 
     @property
     def is_memory_exhausted(self) -> bool:

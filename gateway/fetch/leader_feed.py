@@ -133,13 +133,15 @@ class LeaderFeed:
 
     def make_due(self, entry: Subscribed) -> None:
         entry.named_in = 0
-        self.held.pop(entry, None)
+        if self.held:
+            self.held.pop(entry, None)
         self._due[entry] = None
         self._is_due_sorted = False
 
     def end_turn(self, entry: Subscribed) -> None:
         """Take a partition out of the queue, because the response has its records."""
-        self._passed_over.pop(entry, None)
+        if self._passed_over:
+            self._passed_over.pop(entry, None)
 
     def remove(self, entry: Subscribed) -> None:
         key = entry.position.key
@@ -159,7 +161,9 @@ class LeaderFeed:
 
     # The steps of a fetch
 
-    def begin(self, context: FetchContext, share_bytes: int, wake: Callable[[], None], *, is_fresh: bool) -> None:
+    def begin(
+        self, context: FetchContext, share_bytes: int, wake: Callable[[], None], now_s: float, *, is_fresh: bool
+    ) -> None:
         """Start a fetch that takes ``share_bytes`` from this leader. With ``is_fresh``, it uses no earlier poll."""
         self._context, self._wake = context, wake
         self._share_bytes = self._room_bytes = share_bytes
@@ -169,7 +173,6 @@ class LeaderFeed:
         if is_fresh or self._carried_bytes > context.bytes_max:
             self._release_held()
         self._stop_carrying()
-        now_s = self._services.clock.monotonic()
         if self._full_until_s is not None and now_s >= self._full_until_s:
             self._full_until_s = None
             self._resubscribe()
@@ -179,7 +182,8 @@ class LeaderFeed:
         self.must_ask = has_watched and (self.must_ask or heard_s <= since_s)
         if self._passed_over:
             self._take_turns()
-        self._use_cached_plans(since_s)
+        if self._due:
+            self._use_cached_plans(since_s)
         if len(self._due) > POLL_PARTITIONS_MAX or (is_fresh and len(self.entries) > len(self.held)):
             self.must_ask = True
 
@@ -269,16 +273,19 @@ class LeaderFeed:
         self._context.router.check_liveness(self._leader_id, Lane.FETCH)
         self._fail(ErrorCode.request_timed_out)
 
-    def finish(self) -> dict[Subscribed, PartitionResponse]:
-        """End the fetch, and return the responses of the partitions that are not quiet."""
+    def finish(self, responses: dict[Subscribed, PartitionResponse]) -> None:
+        """End the fetch, and add the partitions that are not quiet to ``responses``."""
         self._wake = None
-        return self._release_held()
+        if self.held:
+            responses.update(self.held)
+        self._release_held()
 
-    def _release_held(self) -> dict[Subscribed, PartitionResponse]:
-        held, self.held, self._has_responded = self.held, {}, False
-        for entry in held:
-            self._keep_due(entry)
-        return held
+    def _release_held(self) -> None:
+        self._has_responded = False
+        if self.held:
+            held, self.held = self.held, {}
+            for entry in held:
+                self._keep_due(entry)
 
     def _keep_due(self, entry: Subscribed) -> None:
         """Name a partition again whether or not the client advances, because the leader no longer watches it."""
@@ -337,11 +344,12 @@ class LeaderFeed:
                 del self._forgotten[key]
         if not self._is_due_sorted and len(self._due) > 1:
             self._due, self._is_due_sorted = dict.fromkeys(sorted(self._due, key=fetch_order)), True
+        if len(self._due) <= POLL_PARTITIONS_MAX:
+            named, self._due = list(self._due), {}
+            return named
         named = list(islice(self._due, POLL_PARTITIONS_MAX))
         for entry in named:
             del self._due[entry]
-        if not self._due:
-            self._due = {}  # iterating over an emptied dict takes as long as over the full one
         return named
 
     def _take_all(self) -> list[Subscribed]:

@@ -41,7 +41,7 @@ _BY_ID: Final = fetch_codec(FETCH_BY_ID)
 
 def leader_codec(context: FetchContext) -> FetchCodec:
     """Return the codec for requests to leaders, which identifies topics as the client does."""
-    return _BY_ID if context.head.api_version >= TOPIC_IDS_SINCE else _BY_NAME
+    return _BY_ID if context.version >= TOPIC_IDS_SINCE else _BY_NAME
 
 
 def send(

@@ -1,6 +1,5 @@
 """Encodes Fetch responses for clients, without copying records or encoding a quiet partition twice."""
 
-import struct
 from collections.abc import Callable
 from typing import Final
 
@@ -10,10 +9,9 @@ from raylog.gateway.fetch.subscribed import Block, Subscribed, fetch_order
 from raylog.gateway.fetch.subscription import Subscription
 from raylog.model.runtime.clock import Clock
 from raylog.protocol.fetch_codec import FetchCodec, PartitionResult, TopicKey, fetch_codec
-from raylog.protocol.gather import GatherBuffer, Part
+from raylog.protocol.gather import FrameBuffer, Part
 from raylog.protocol.wire import RequestHead
 
-_I32: Final = struct.Struct(">i")
 _STEP: Final = 5000
 """Other clients get a turn after this many partitions without cached bytes."""
 _NO_ERROR: Final = ErrorCode.none
@@ -98,9 +96,7 @@ class FetchOutcome:
         self, translate: Callable[[ErrorCode], ErrorCode], throttle_ms: int = 0
     ) -> tuple[list[Part], set[ErrorCode]]:
         """Return the buffers to send, and their error codes. ``translate`` gives the code that the client expects."""
-        codec, buffer = self._codec, GatherBuffer()
-        first = buffer.small
-        buffer.write(bytes(_I32.size))
+        codec, buffer = self._codec, FrameBuffer()
         buffer.write(
             codec.response_start(self._correlation_id, throttle_ms, self._error, self._session_id, self._topics)
         )
@@ -118,7 +114,6 @@ class FetchOutcome:
             buffer.write(codec.after_records(piece))
         buffer.write(b"".join(self._encoded))
         buffer.write(codec.topic_end)
-        _I32.pack_into(first, 0, len(buffer) - _I32.size)
         return buffer.finish(), codes
 
 
@@ -127,10 +122,10 @@ def _take_changes(
 ) -> dict[Subscribed, PartitionResult]:
     """Return the results, with the offsets of the quiet partitions that may have changed."""
     changes = {entry: entry.last for entry in subscription.changed if entry.last is not None}
-    changes.update(results)
     subscription.changed.clear()
     subscription.end_turns(results)
     for entry, result in results.items():
+        changes[entry] = result
         if result.has_error:
             subscription.changed[entry] = None  # the client must also learn when the error has gone
     return changes

@@ -31,7 +31,7 @@ class FetchSessions:
 
     def begin(self, context: FetchContext, request: RawFetch) -> FetchSession | ErrorCode:
         """Return the session that serves a request, or the error for the whole request."""
-        uses_topic_ids = context.head.api_version >= TOPIC_IDS_SINCE
+        uses_topic_ids = context.version >= TOPIC_IDS_SINCE
         session = None if request.session_id == NO_SESSION else self._sessions.get(request.session_id)
         if request.is_full:
             if session is not None:

@@ -6,6 +6,7 @@ next fetch on, whether or not it names the topic. A partition that is unknown, d
 and has its error in every response.
 """
 
+import asyncio
 from collections.abc import Callable, Iterable
 from typing import Final
 from uuid import UUID
@@ -40,7 +41,7 @@ class Subscription:
     def __init__(self, context: FetchContext, *, is_kept: bool = True) -> None:
         self.is_kept = is_kept
         """Whether the subscription outlasts the current fetch."""
-        self.uses_topic_ids = context.head.api_version >= TOPIC_IDS_SINCE
+        self.uses_topic_ids = context.version >= TOPIC_IDS_SINCE
         self.topics: dict[TopicKey, SubscribedTopic] = {}
         self.blocks: list[Block] = []
         """The topics of the current request in order, if it is a full one."""
@@ -48,8 +49,9 @@ class Subscription:
         """The partitions whose offsets may differ from those that the client has."""
         self._context = context
         self._services = context.services
+        self._loop = asyncio.get_running_loop()
         self._number = context.services.next_number()
-        self._codec = fetch_codec(context.head.api_version)
+        self._codec = fetch_codec(context.version)
         self._size = 0
         self._counted = 0
         """The partitions that count against the gateway's limit."""
@@ -68,7 +70,10 @@ class Subscription:
     async def update(self, context: FetchContext, request: RawFetch, may_read: Callable[[str], bool]) -> None:
         """Apply a request, and any changes to the routes and ACLs. Raises InvalidError."""
         self._switch_to(context)
-        await (self._replace(request.topics) if request.is_full else self._amend(request))
+        if not request.is_full:
+            await self._amend(request)
+        elif not self._is_repeated(request.topics):
+            await self._replace(request.topics)
         self.is_kept = self.is_kept and self._has_room()
         self._count(self._size if self.is_kept else 0)
         index = self._services.leaders.routes.index
@@ -83,10 +88,12 @@ class Subscription:
         if feeds:
             # As in Kafka, a denied topic does not end the wait. The client would otherwise fetch in a busy loop.
             max_wait_ms = 0 if any(not entry.topic.is_denied for entry in self._refused) else request.max_wait_ms
-            await FetchWait(self._context, feeds, max_wait_ms=max_wait_ms, min_bytes=request.min_bytes).run()
+            await FetchWait(
+                self._context, feeds, self._loop, max_wait_ms=max_wait_ms, min_bytes=request.min_bytes
+            ).run()
         found: dict[Subscribed, PartitionResponse] = {}
         for feed in feeds:
-            found.update(feed.finish())
+            feed.finish(found)
         for entry, code in self._refused.items():
             found[entry] = failed_partition(entry.position.partition, code)
         return found if len(found) < 2 else {entry: found[entry] for entry in sorted(found, key=fetch_order)}
@@ -129,8 +136,8 @@ class Subscription:
         """Drop whatever depends on the version or isolation level, if the new request has another."""
         before, self._context = self._context, context
         context.reader, self._steps = self._number, 0
-        if context.head.api_version != before.head.api_version:
-            self._codec, self._blocks_by_bytes = fetch_codec(context.head.api_version), {}
+        if context.version != before.version:
+            self._codec, self._blocks_by_bytes = fetch_codec(context.version), {}
             for entry in self._all():
                 entry.forget_encoding()
         if context.read_committed != before.read_committed:
@@ -149,6 +156,10 @@ class Subscription:
         await self._services.clock.sleep(0)
 
     # Requests
+
+    def _is_repeated(self, topics: list[bytes]) -> bool:
+        """Return whether a full request has the same topics, byte for byte, as the previous one."""
+        return bool(self._blocks_by_bytes) and topics == list(self._blocks_by_bytes)
 
     async def _replace(self, topics: list[bytes]) -> None:
         """Make the partitions those of a full request."""
@@ -172,8 +183,8 @@ class Subscription:
         self._next_rank, self._has_duplicates = 0, False
         repeated = [self._repeated_block(raw) for raw in topics]
         self.blocks, self._blocks_by_bytes = [], {}
-        for raw, known in zip(topics, repeated, strict=True):
-            block = self._new_block(raw) if known is None else known
+        for number, raw in enumerate(topics):
+            block = repeated[number] or self._new_block(raw)
             if block.entries:
                 block.first_rank = self._take_ranks(len(block.entries))
                 self.blocks.append(block)

@@ -25,22 +25,33 @@ from raylog.protocol.gather import RecordsParts
 
 
 class FetchWait:
-    def __init__(self, context: FetchContext, feeds: list[LeaderFeed], *, max_wait_ms: int, min_bytes: int) -> None:
+    def __init__(
+        self,
+        context: FetchContext,
+        feeds: list[LeaderFeed],
+        loop: asyncio.AbstractEventLoop,
+        *,
+        max_wait_ms: int,
+        min_bytes: int,
+    ) -> None:
+        self._loop = loop
         self._context = context
         self._clock = context.services.clock
         self._feeds = feeds
         self._max_wait_ms = max_wait_ms
         # As in Kafka, cap min_bytes at the response limit, or the fetch would wait for bytes that it can never return.
         self._wanted_bytes = max(0, min(min_bytes, context.bytes_max)) if max_wait_ms > 0 else 0
-        self._deadline_s = self._clock.monotonic() + max_wait_ms / 1000
+        self._begun_s = self._clock.monotonic()
+        self._deadline_s = self._begun_s + max_wait_ms / 1000
         self._woken: asyncio.Future[bool] | None = None
 
     async def run(self) -> None:
         """Poll the leaders until the feeds hold the fetch's response."""
         feeds = self._feeds
         share_bytes = max(1, self._context.bytes_max // len(feeds))
+        wake = self._wake
         for feed in feeds:
-            feed.begin(self._context, share_bytes, self._wake, is_fresh=not self._wanted_bytes)
+            feed.begin(self._context, share_bytes, wake, self._begun_s, is_fresh=not self._wanted_bytes)
         if not self._wanted_bytes:
             await self._take_present_state()
             return
@@ -72,7 +83,8 @@ class FetchWait:
     async def _wait_for_bytes(self) -> None:
         lacked_bytes = self._wanted_bytes + 1
         while True:
-            await self._hear_from_all()
+            if self._has_unknown():
+                await self._hear_from_all()
             lacking_bytes = self._lacking_bytes()
             if lacking_bytes <= 0:
                 return
@@ -86,7 +98,11 @@ class FetchWait:
         if self._wanted_bytes > 1:
             for feed in self._feeds:
                 feed.refresh()
-        await self._hear_from_all()
+        if self._has_unknown():
+            await self._hear_from_all()
+
+    def _has_unknown(self) -> bool:
+        return any(feed.must_ask or feed.is_awaited for feed in self._feeds)
 
     def _stand(self, lacking_bytes: int) -> bool:
         """Have a standing poll at every leader. Return False if one of them is unavailable."""
@@ -94,7 +110,7 @@ class FetchWait:
         for feed in self._feeds:
             held = feed.first_held()
             feed.has_ended_early = False
-            feed.stand(self._available_bytes(feed, held) + share_bytes, held)
+            feed.stand(share_bytes + (self._available_bytes(feed, held) if held else 0), held)
         return all(feed.is_polling for feed in self._feeds)
 
     async def _hear_from_all(self) -> None:
@@ -120,26 +136,31 @@ class FetchWait:
             is_late = not await self._next_response_by(deadline_s)
 
     def _next_response(self) -> asyncio.Future[bool]:
-        woken = self._woken = asyncio.get_running_loop().create_future()
+        woken = self._woken = self._loop.create_future()
         return woken
 
     async def _next_response_by(self, deadline_s: float) -> bool:
         """Wait until any poll ends. Return False if the deadline comes first."""
-        left_s = deadline_s - self._clock.monotonic()
-        if left_s <= 0:
+        now_s = self._clock.monotonic()
+        if deadline_s <= now_s:
             return False
-        timer = asyncio.get_running_loop().call_later(left_s, self._wake, False)
+        alarms, woken = self._context.services.alarms, self._next_response()
+        alarm = alarms.add(woken, deadline_s, now_s)
         try:
-            return await self._next_response()
+            return await woken
         finally:
-            timer.cancel()
+            alarms.remove(woken, alarm)
 
-    def _wake(self, has_response: bool = True) -> None:
+    def _wake(self) -> None:
         if self._woken is not None and not self._woken.done():
-            self._woken.set_result(has_response)
+            self._woken.set_result(True)
 
     def _lacking_bytes(self) -> int:
-        return self._wanted_bytes - sum([self._available_bytes(feed, feed.held) for feed in self._feeds if feed.held])
+        lacking_bytes = self._wanted_bytes
+        for feed in self._feeds:
+            if feed.held:
+                lacking_bytes -= self._available_bytes(feed, feed.held)
+        return lacking_bytes
 
     def _available_bytes(self, feed: LeaderFeed, entries: Iterable[Subscribed]) -> int:
         total = 0

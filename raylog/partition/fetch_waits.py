@@ -10,11 +10,11 @@
 
 import heapq
 from collections.abc import Hashable, Iterable
-from typing import Generic, TypeVar
+from typing import Final, Generic, TypeVar
 
 P = TypeVar("P", bound=Hashable)
 W = TypeVar("W")
-_SLACK = 64
+_SLACK: Final = 64
 
 
 class _Wait(Generic[P, W]):
@@ -65,7 +65,10 @@ class FetchWaits(Generic[P, W]):
         gets ``waiter`` back when the wait ends.
         """
         assert self.has_room and lacking_bytes > 0
-        wait = _Wait(waiter, tuple(dict.fromkeys(partitions)), lacking_bytes, read_committed)
+        distinct = tuple(partitions)
+        if len(distinct) > 1:
+            distinct = tuple(dict.fromkeys(distinct))
+        wait = _Wait(waiter, distinct, lacking_bytes, read_committed)
         for partition in wait.partitions:
             self._by_partition.setdefault(partition, {})[wait] = None
         self._sequence += 1
@@ -118,7 +121,7 @@ class FetchWaits(Generic[P, W]):
             wait.over = True
             for partition in wait.partitions:
                 members = self._by_partition[partition]
-                members.pop(wait, None)
+                del members[wait]
                 if not members:
                     del self._by_partition[partition]
         self._count -= len(waits)

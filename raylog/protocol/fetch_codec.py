@@ -6,15 +6,14 @@ this codec with the general one.
 """
 
 import struct
-from collections.abc import Iterable, Sequence
-from functools import cache
+from collections.abc import Iterable
 from typing import Final
 
 from kio.schema.errors import ErrorCode
 
 from raylog.model.errors import InvalidError
 from raylog.model.runtime.buffers import Buffer
-from raylog.protocol.gather import GatherBuffer, Part, RecordsParts
+from raylog.protocol.gather import BY_REFERENCE_BYTES, FrameBuffer, Part, RecordsParts
 from raylog.protocol.guard import MAX_ELEMENTS
 from raylog.protocol.kafka.records import AbortedTransaction, DivergingEpoch
 from raylog.protocol.values import i32, i64, producer_id
@@ -37,14 +36,17 @@ _LEADER_EPOCH_SINCE: Final = 9
 _RACKS_SINCE: Final = 11
 _FLEXIBLE_SINCE: Final = 12
 _NO_REPLICA_ID_SINCE: Final = 15
+_VERSION_MAX: Final = 18
 
 _I16: Final = struct.Struct(">h")
 _I32: Final = struct.Struct(">i")
 _I64: Final = struct.Struct(">q")
-_SESSION: Final = struct.Struct(">ii")
 _ERROR_AND_SESSION: Final = struct.Struct(">hi")
 _REQUEST_HEAD: Final = struct.Struct(">hhih")
-_LIMITS: Final = struct.Struct(">iiib")
+_LIMITS_AND_SESSION: Final = struct.Struct(">iiibii")
+_FLEXIBLE_START: Final = struct.Struct(">ixihi")
+"""A response in a flexible version, up to its topics."""
+_TWO_BYTES: Final = struct.Struct("BB")
 _WANTED: Final = struct.Struct(">iiqiqix")
 """A partition of a request in a flexible version."""
 _OFFSETS: Final = struct.Struct(">ihqqq")
@@ -52,6 +54,7 @@ _OFFSETS_WITHOUT_START: Final = struct.Struct(">ihqq")
 _ABORTED: Final = struct.Struct(">qq")
 _EPOCH_END: Final = struct.Struct(">iq")
 _ONE_BYTE_LENGTHS: Final = [bytes([count + 1]) for count in range(127)]
+_FROM_BYTES: Final = int.from_bytes
 _READ_COMMITTED: Final = 1
 _MINUS_ONE: Final = _I32.pack(-1)
 _ID_BYTES: Final = 16
@@ -242,7 +245,7 @@ class FetchCodec:
     def decode_request(self, frame: Buffer, body_start: int) -> RawFetch:
         """Split a request into its topics. Raises InvalidError."""
         try:
-            return self._split(bytes(frame), body_start)
+            return self._split(frame if isinstance(frame, bytes) else bytes(frame), body_start)
         except (struct.error, IndexError, ValueError) as error:
             raise InvalidError(f"The FetchRequest cannot be read: {error}.") from error
 
@@ -284,38 +287,53 @@ class FetchCodec:
         """Encode a request in a flexible version, as buffers to send."""
         assert self._is_flexible, self._version
         name = client_id.encode()
-        forgotten = self._grouped([(topic, _I32.pack(number)) for topic, number in request.forgotten])
+        forgotten = (
+            self._grouped([(topic, _I32.pack(number)) for topic, number in request.forgotten])
+            if request.forgotten
+            else []
+        )
         frame = b"".join(
             [
                 _REQUEST_HEAD.pack(FETCH_KEY, self._version, correlation_id, len(name)) + name + self._no_tags,
                 _MINUS_ONE if self._version < _NO_REPLICA_ID_SINCE else b"",
-                _LIMITS.pack(request.max_wait_ms, request.min_bytes, request.max_bytes, request.read_committed),
-                _SESSION.pack(request.session_id, request.session_epoch),
+                _LIMITS_AND_SESSION.pack(
+                    request.max_wait_ms,
+                    request.min_bytes,
+                    request.max_bytes,
+                    request.read_committed,
+                    request.session_id,
+                    request.session_epoch,
+                ),
                 self._length(len(request.topics)),
-                *request.topics,
+                b"".join(request.topics),
                 self._length(len(forgotten)),
-                *forgotten,
+                b"".join(forgotten),
                 self._string(request.rack_id) + self._no_tags,
             ]
         )
         return [_I32.pack(len(frame)) + frame]
 
-    def _grouped(self, partitions: Sequence[tuple[TopicKey, bytes]]) -> list[bytes]:
-        topics: list[tuple[TopicKey, list[bytes]]] = []
-        for topic, encoded in partitions:
-            if not topics or topics[-1][0] != topic:
-                topics.append((topic, []))
-            topics[-1][1].append(encoded)
-        return [self.topic_start(topic, len(own)) + b"".join(own) + self._no_tags for topic, own in topics]
+    def _grouped(self, partitions: list[tuple[TopicKey, bytes]]) -> list[bytes]:
+        topics: list[bytes] = []
+        own: list[bytes] = []
+        for number, (topic, encoded) in enumerate(partitions):
+            own.append(encoded)
+            if number + 1 == len(partitions) or partitions[number + 1][0] != topic:
+                topics.append(self.topic_start(topic, len(own)) + b"".join(own) + self._no_tags)
+                own = []
+        return topics
 
     def _split(self, frame: bytes, body_start: int) -> RawFetch:
         reader = _Reader(frame, is_flexible=self._is_flexible)
         reader.at = body_start + (4 if self._version < _NO_REPLICA_ID_SINCE else 0)
-        limits = _LIMITS.unpack_from(frame, reader.skip(_LIMITS.size))
-        request = RawFetch(limits[0], limits[1], limits[2], read_committed=limits[3] == _READ_COMMITTED)
+        at = reader.skip(13)
+        max_wait_ms, min_bytes, max_bytes = int32_at(frame, at), int32_at(frame, at + 4), int32_at(frame, at + 8)
+        request = RawFetch(max_wait_ms, min_bytes, max_bytes, read_committed=frame[at + 12] == _READ_COMMITTED)
         if self._version >= _SESSIONS_SINCE:
-            request.session_id, request.session_epoch = _SESSION.unpack_from(frame, reader.skip(_SESSION.size))
-        request.topics = [self._raw_topic(frame, reader) for _ in range(reader.count())]
+            at = reader.skip(8)
+            request.session_id, request.session_epoch = int32_at(frame, at), int32_at(frame, at + 4)
+        for _ in range(reader.count()):
+            request.topics.append(self._raw_topic(frame, reader))
         for _ in range(reader.count() if self._version >= _SESSIONS_SINCE else 0):
             topic = self._topic_key(reader)
             request.forgotten += [(topic, int32_at(frame, reader.skip(4))) for _ in range(reader.count())]
@@ -331,11 +349,11 @@ class FetchCodec:
         count = reader.count()
         first = reader.skip(count * size)
         end = reader.at
-        if self._is_flexible and any(frame[first + size - 1 : end : size]):
+        if self._is_flexible and frame[first + size - 1 : end : size].strip(self._no_tags):
             reader.at = first
             parts = [frame[start:first]]
             for _ in range(count):
-                parts.append(bytes(reader.take(size - 1)) + self._no_tags)
+                parts.append(reader.field(size - 1) + self._no_tags)
                 reader.skip_tags()
             reader.skip_tags()
             return b"".join(parts) + self._no_tags
@@ -348,8 +366,10 @@ class FetchCodec:
         self, correlation_id: int, throttle_ms: int, error: ErrorCode, session_id: int, topics: int
     ) -> bytes:
         """Encode a response up to its first topic, without the size prefix. It ends like a topic."""
+        if self._is_flexible:
+            return _FLEXIBLE_START.pack(correlation_id, throttle_ms, error, session_id) + self._length(topics)
         session = _ERROR_AND_SESSION.pack(error, session_id) if self._version >= _SESSIONS_SINCE else b""
-        return _I32.pack(correlation_id) + self._no_tags + _I32.pack(throttle_ms) + session + self._length(topics)
+        return _I32.pack(correlation_id) + _I32.pack(throttle_ms) + session + self._length(topics)
 
     def topic_start(self, topic: TopicKey, partitions: int) -> bytes:
         name = self._string(topic) if isinstance(topic, str) else (topic or 0).to_bytes(_ID_BYTES, "big")
@@ -374,10 +394,9 @@ class FetchCodec:
 
     def encode_response(self, correlation_id: int, response: FetchResults) -> list[Part]:
         """Encode a leader's response as buffers to send, without copying large records."""
-        buffer = GatherBuffer()
-        first = buffer.small
+        buffer = FrameBuffer()
         start = self.response_start(correlation_id, 0, response.error, response.session_id, len(response.topics))
-        buffer.write(_MINUS_ONE + start)
+        buffer.write(start)
         for topic, results in response.topics:
             buffer.write(self.topic_start(topic, len(results)))
             for result in results:
@@ -386,11 +405,10 @@ class FetchCodec:
                 buffer.write(self.after_records(result))
             buffer.write(self._no_tags)
         buffer.write(self._no_tags)
-        _I32.pack_into(first, 0, len(buffer) - _I32.size)
         return buffer.finish()
 
     def decode_response(self, frame: Buffer) -> Fetched:
-        """Decode a leader's response without copying its records. Raises InvalidError."""
+        """Decode a leader's response without copying large records. Raises InvalidError."""
         try:
             return self._decoded(frame)
         except (struct.error, IndexError, ValueError) as error:
@@ -402,6 +420,8 @@ class FetchCodec:
             return _I32.pack(count)
         if count < len(_ONE_BYTE_LENGTHS):
             return _ONE_BYTE_LENGTHS[count]
+        if count < 0x3FFF:
+            return _TWO_BYTES.pack((count + 1) & 0x7F | 0x80, (count + 1) >> 7)
         encoded = bytearray()
         append_uvarint(encoded, count + 1)
         return bytes(encoded)
@@ -413,7 +433,7 @@ class FetchCodec:
     def _topic_key(self, reader: "_Reader") -> TopicKey:
         if self._version < TOPIC_IDS_SINCE:
             return reader.string()
-        return int.from_bytes(reader.take(_ID_BYTES), "big") or None
+        return _FROM_BYTES(reader.field(_ID_BYTES), "big") or None
 
     def _after_offsets(self, result: PartitionResult) -> bytes:
         aborted = result.aborted_transactions
@@ -432,7 +452,7 @@ class FetchCodec:
         reader.at += 4  # the throttle time
         fetched = Fetched()
         if self._version >= _SESSIONS_SINCE:
-            code, fetched.session_id = _ERROR_AND_SESSION.unpack_from(frame, reader.skip(_ERROR_AND_SESSION.size))
+            code, fetched.session_id = _ERROR_AND_SESSION.unpack_from(frame, reader.skip(6))
             fetched.has_session_error = code != 0
         for _ in range(reader.length()):
             key = self._topic_key(reader)
@@ -459,7 +479,7 @@ class FetchCodec:
         if self._version >= _RACKS_SINCE:
             reader.at += 4  # the preferred read replica
         if (size_bytes := reader.length()) > 0:
-            result.records = reader.take(size_bytes)
+            result.records = reader.field(size_bytes) if size_bytes < BY_REFERENCE_BYTES else reader.take(size_bytes)
         for _ in range(reader.tag_count()):
             tag, value = reader.tagged()
             if tag == _DIVERGING_TAG:
@@ -503,6 +523,11 @@ class _Reader:
             raise IndexError("a field is null, or extends beyond the frame")
         return start
 
+    def field(self, size_bytes: int) -> bytes:
+        """Read a short field, for which a copy is cheaper than a view."""
+        start, frame = self.skip(size_bytes), self.frame
+        return frame[start : self.at] if isinstance(frame, bytes) else bytes(frame[start : self.at])
+
     def take(self, size_bytes: int) -> memoryview:
         start = self.skip(size_bytes)
         return memoryview(self.frame)[start : self.at]
@@ -514,7 +539,7 @@ class _Reader:
         return length
 
     def string(self) -> str:
-        return str(self.take(self.string_length()), "utf-8")
+        return self.field(self.string_length()).decode()
 
     def aborted(self) -> AbortedTransaction:
         producer, first_offset = _ABORTED.unpack(self.take(16))
@@ -533,7 +558,11 @@ class _Reader:
             self.tagged()
 
     def _uvarint(self) -> int:
-        value, self.at = read_uvarint(self.frame, self.at)
+        frame = self.frame
+        if isinstance(frame, bytes) and (value := frame[self.at]) < 0x80:
+            self.at += 1
+            return value
+        value, self.at = read_uvarint(frame, self.at)
         return value
 
 
@@ -546,6 +575,8 @@ def _packed(at: Position) -> bytes:
     return _WANTED.pack(at.partition, at.current_leader_epoch, at.fetch_offset, at.last_fetched_epoch, -1, at.max_bytes)
 
 
-@cache
+_CODECS: Final = [FetchCodec(version) for version in range(_VERSION_MAX + 1)]
+
+
 def fetch_codec(version: int) -> FetchCodec:
-    return FetchCodec(version)
+    return _CODECS[version]

@@ -6,6 +6,7 @@ page cache, or the event loop would block on the disk while sending it.
 """
 
 import os
+import struct
 from collections.abc import Iterable, Iterator
 from typing import Final
 
@@ -13,6 +14,7 @@ from mypy_extensions import mypyc_attr
 
 from raylog.model.runtime.buffers import Buffer
 
+_SIZE: Final = struct.Struct(">i")
 FILE_BYTES_MIN: Final = 64 * 1024
 """The minimum size of a file range. Less data is cheaper to read and send with the surrounding bytes."""
 
@@ -77,7 +79,7 @@ def in_memory(parts: Iterable[Part]) -> list[Buffer]:
     return [part.read() if isinstance(part, FileRange) else part for part in parts]
 
 
-BY_REFERENCE_BYTES = 4096
+BY_REFERENCE_BYTES: Final = 4096
 """From this size on a buffer is passed on without a copy. Below it, copying is cheaper than another entry in
 ``writev``."""
 
@@ -90,7 +92,9 @@ class RecordsParts:
 
     def __init__(self, parts: Iterable[Part] = ()) -> None:
         self.parts: list[Part] = list(parts)
-        self._size_bytes = sum(map(len, self.parts))
+        self._size_bytes = 0
+        for part in self.parts:
+            self._size_bytes += len(part)
 
     def __len__(self) -> int:
         """Return the total size in bytes."""
@@ -151,4 +155,41 @@ class GatherBuffer:
     def finish(self) -> list[Part]:
         """Return the complete message as a list of buffers and file ranges, in sending order."""
         self._close_small()
+        return self._done
+
+
+class FrameBuffer:
+    """Like ``GatherBuffer``, for a frame whose fields are encoded already. It adds the size prefix."""
+
+    __slots__ = ("_done", "_first", "_size_bytes", "_small")
+
+    def __init__(self) -> None:
+        self._first: list[Buffer] = [b""]
+        """The place of the size prefix, and the small buffers that follow it."""
+        self._small = self._first
+        self._done: list[Part] = [b""]
+        self._size_bytes = 0
+
+    def write(self, data: Part | RecordsParts) -> None:
+        if isinstance(data, RecordsParts):
+            for part in data.parts:
+                self.write(part)
+            return
+        size_bytes = len(data)
+        self._size_bytes += size_bytes
+        if size_bytes >= BY_REFERENCE_BYTES or isinstance(data, FileRange):
+            self._join_small()
+            self._small = []
+            self._done.append(data)
+        elif size_bytes:
+            self._small.append(data)
+
+    def _join_small(self) -> None:
+        if self._small and self._small is not self._first:
+            self._done.append(b"".join(self._small))
+
+    def finish(self) -> list[Part]:
+        self._join_small()
+        self._first[0] = _SIZE.pack(self._size_bytes)
+        self._done[0] = b"".join(self._first)
         return self._done

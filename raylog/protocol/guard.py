@@ -127,7 +127,7 @@ def entity_guard(schema: type[Entity], elements_max: int = MAX_ELEMENTS) -> Guar
 def skip_tags(frame: Buffer, position: int) -> int:
     """Return the position after a section of tagged fields (KIP-482). Raises InvalidError or IndexError if it is
     truncated."""
-    return _only_unknown_tags(frame, position, _Walk())
+    return _only_unknown_tags(frame, position, _Walk()) if frame[position] else position + 1
 
 
 def _without_cuts(frame: Buffer, cuts: list[tuple[int, int, bytes]]) -> bytes:

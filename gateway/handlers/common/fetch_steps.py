@@ -6,7 +6,6 @@ fetch memory without making any client wait for slow readers.
 """
 
 from collections.abc import Hashable
-from functools import partial
 
 from kio.schema.errors import ErrorCode
 
@@ -27,8 +26,10 @@ from raylog.protocol.fetch_codec import NO_SESSION, PartitionResult, RawFetch
 async def serve_fetch(context: RequestContext, request: RawFetch) -> FetchOutcome:
     client = context.client
     client.is_consumer = True
-    async with client.fetch_lock:
-        await client.ready_for_records()
+    await client.fetch_lock.acquire()  # 'async with' would take two more coroutines
+    try:
+        if not client.is_writable:
+            await client.ready_for_records()
         fetch_context = context.for_fetch(request.max_bytes, read_committed=request.read_committed)
         session = client.fetch_sessions.begin(fetch_context, request)
         if not isinstance(session, FetchSession):
@@ -38,13 +39,15 @@ async def serve_fetch(context: RequestContext, request: RawFetch) -> FetchOutcom
         finally:
             if not session.subscription.is_kept:
                 client.fetch_sessions.end(session)
+    finally:
+        client.fetch_lock.release()
 
 
 async def _serve(
     context: RequestContext, fetch_context: FetchContext, request: RawFetch, session: FetchSession
 ) -> FetchOutcome:
     subscription = session.subscription
-    await subscription.update(fetch_context, request, partial(context.may, Operation.READ, Resource.TOPIC))
+    await subscription.update(fetch_context, request, lambda name: context.may(Operation.READ, Resource.TOPIC, name))
     if not request.is_full and not subscription.is_kept:
         return FetchOutcome(context.head, NO_SESSION, ErrorCode.fetch_session_id_not_found)
     if not request.is_full and not subscription.topics:
@@ -58,10 +61,10 @@ async def _serve(
         for stray in await context.client.redirector.check_fetch(context.client_id, subscription):
             redirected.add(stray)
             responses[stray] = failed_partition(stray.position.partition, ErrorCode.not_leader_or_follower)
-    filled = await fill_in(fetch_context, responses)
+    filled = await fill_in(fetch_context, responses) if responses else {}
     results = {entry: filled[entry.position.key] for entry in responses}
     _report_outcomes(fetch_context, subscription, results, redirected)
-    if not context.client.listener.is_load_balanced:
+    if results and not context.client.listener.is_load_balanced:
         for entry, result in results.items():
             if size_bytes := len(result.records):
                 context.services.leaders.work.add(entry.topic.name, result.index, size_bytes)

@@ -128,7 +128,9 @@ class Fetch:
         return bool(self.targets) if self.subscription is None else not self.subscription.has_more_than_fits
 
     def to_visit(self) -> list[Target]:
-        return self.targets if self.subscription is None else self.targets + self.subscription.first_ready()
+        if self.subscription is None or not self.subscription.ready:
+            return self.targets
+        return self.targets + self.subscription.first_ready()
 
     def is_at_end(self) -> bool:
         """Return whether the consumer has caught up on every partition, as most waiting consumers have. May give false
@@ -541,7 +543,7 @@ class Fetcher:
         very recent and its file would have to be read from disk.
         """
         core = hosted.core
-        if not self._store.has_files or bounds.offset >= core.flushed_end_offset:
+        if bounds.offset >= core.flushed_end_offset or not self._store.has_files:
             return False
         row = core.index[core.index.row_of(bounds.offset)]
         if row.first_offset != bounds.offset or row.size_bytes < FILE_BYTES_MIN:

@@ -36,6 +36,7 @@ from raylog.protocol.fetch_codec import (
     RawFetch,
     fetch_codec,
 )
+from raylog.protocol.internal.requests import LeaderFetch
 
 _UNUSED_S: Final = 120.0
 """A subscription is closed after this long without a poll. Its gateway's node may have vanished without a trace."""
@@ -56,7 +57,8 @@ class Target:
 
 
 def targets_of(call: Call, partitions: HostedPartitions) -> list[Target]:
-    positions = fetch_codec(call.head.api_version).decode_positions(call.request.body)
+    asked: LeaderFetch = call.request
+    positions = fetch_codec(call.head.api_version).decode_positions(asked.body)
     return [Target(part, partitions.of_topic(part.topic or 0).get(part.partition)) for part in positions]
 
 
@@ -81,7 +83,7 @@ class Subscription:
         return len(self.ready) > POLL_PARTITIONS_MAX
 
     def first_ready(self) -> list[Target]:
-        return list(islice(self.ready, POLL_PARTITIONS_MAX)) if self.ready else []
+        return list(islice(self.ready, POLL_PARTITIONS_MAX) if self.has_more_than_fits else self.ready)
 
 
 class Subscriptions:
@@ -93,6 +95,7 @@ class Subscriptions:
         self._by_connection: dict[Responder, dict[int, Subscription]] = {}
         self._watchers: dict[HostedPartition, dict[Target, Subscription]] = {}
         self._polled_s: OrderedDict[Subscription, float] = OrderedDict()
+        self._all_used_until_s = float("-inf")
 
     def mark_ready(self, hosted: HostedPartition) -> Sequence[Subscription]:
         """Add a changed partition to the ready sets of its subscriptions, and return those."""
@@ -107,7 +110,9 @@ class Subscriptions:
     def begin_poll(self, call: Call, named: list[Target]) -> Subscription | None:
         """Apply a poll's changes, and return its subscription. If there is none, respond and return None."""
         request: RawFetch = call.request.body
-        self._close_unused()
+        now_s = self._clock.monotonic()
+        if now_s > self._all_used_until_s:
+            self._close_unused(now_s)
         subscription = self._find_or_open(call.connection, request.session_id, request.session_epoch)
         if subscription is None:
             call.respond(FetchResults(NO_SESSION, ErrorCode.fetch_session_id_not_found))
@@ -123,10 +128,10 @@ class Subscriptions:
             return None
         for target in named:
             self._watch(subscription, target)
-        subscription.poll, subscription.named = call, dict.fromkeys(named)
-        subscription.is_parked = False
+            subscription.named[target] = None
+        subscription.poll, subscription.is_parked = call, False
         subscription.next_epoch += 1
-        self._polled_s[subscription] = self._clock.monotonic()
+        self._polled_s[subscription] = now_s
         self._polled_s.move_to_end(subscription)
         return subscription
 
@@ -198,8 +203,9 @@ class Subscriptions:
             self.close(connection, session_id)
         del self._by_connection[connection]
 
-    def _close_unused(self) -> None:
+    def _close_unused(self, now_s: float) -> None:
         if self._polled_s:
             oldest = next(iter(self._polled_s))
-            if oldest.poll is None and self._clock.monotonic() - self._polled_s[oldest] > _UNUSED_S:
+            self._all_used_until_s = self._polled_s[oldest] + _UNUSED_S
+            if oldest.poll is None and now_s > self._all_used_until_s:
                 self.close(oldest.connection, oldest.session_id)
