@@ -10,7 +10,7 @@ Each partition is in one of three states:
 A fetch needs the response to an *awaited* poll. A *standing* poll may outlast its fetch, and the next fetch takes it
 over. What it brings in between counts against the memory budget for responses, and is dropped after
 ``gateway.plan_s_max``. A standing poll waits half as long, and a leader that has been silent gets an awaited one. A
-standing poll that names no partition may *park*, and then serves many fetches (``gateway.fetch.pulse``).
+standing poll at the end of its partitions may *park*, and then serves many fetches (``gateway.fetch.pulse``).
 
 A fetch takes records from a limited number of partitions, or a consumer that is behind on very many would time out
 before its first response. The others are *passed over*: they queue for later fetches, and are not polled meanwhile.
@@ -229,13 +229,9 @@ class LeaderFeed:
 
     def can_park(self, max_wait_ms: int) -> bool:
         """Return whether an unchanged fetch that waits this long is served best by a parked poll."""
-        if self._due or self.held or self.must_ask or self._full_until_s is not None:
+        if self._due or self.held or self.must_ask or not WAIT_MS_MIN <= max_wait_ms <= self._standing_ms:
             return False
-        if not WAIT_MS_MIN <= max_wait_ms <= self._standing_ms:
-            return False
-        if self._poll is not None:
-            return self._poll.may_park
-        return self._pulse.has_other_lookout(self._context.reader, self._services.clock.monotonic())
+        return self._may_park([], self._services.clock.monotonic()) if self._poll is None else self._poll.may_park
 
     def refresh(self) -> None:
         """Make the fetch ask the leader for the present state of all partitions."""
@@ -301,13 +297,15 @@ class LeaderFeed:
         self._polls += 1
         for entry in named:
             entry.named_in, entry.is_watched = self._polls, self._full_until_s is None
-        request.topics = leader_codec(self._context).encode_topics([entry.position for entry in named])
         self.must_ask = bool(self._due)
         now_s = self._services.clock.monotonic()
-        if not (named or is_awaited) and self._pulse.has_other_lookout(self._context.reader, now_s):
+        log_starts: list[int] | None = None
+        if not is_awaited and self._may_park(named, now_s):
             request.rack_id = MAY_PARK
+            log_starts = [entry.last.log_start_offset for entry in named if entry.last is not None]
         elif 0 < wait_ms <= self._standing_ms:
             self._pulse.volunteer(self._context.reader, now_s, wait_ms / 1000)
+        request.topics = leader_codec(self._context).encode_topics([entry.position for entry in named], log_starts)
         try:
             response = send(self._context, self._leader_id, request, linger_s=self._linger_s(request, named))
         except StaleRouteError as error:
@@ -316,6 +314,11 @@ class LeaderFeed:
         poll = self._poll = Poll(self._polls, request, named, is_awaited, now_s)
         self._in_flight[poll] = response
         response.add_done_callback(partial(self._poll_ended, poll))
+
+    def _may_park(self, named: list[Subscribed], now_s: float) -> bool:
+        if self._full_until_s is not None or not self._pulse.has_other_lookout(self._context.reader, now_s):
+            return False
+        return all(entry.is_settled for entry in named)
 
     def _linger_s(self, request: RawFetch, named: list[Subscribed]) -> float:
         """Return how long a poll may wait for those of other consumers, so that the leader gets them in one write.

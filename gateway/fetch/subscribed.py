@@ -115,6 +115,13 @@ class Subscribed:
             return False
         return self.last.is_at_end(self.position.fetch_offset, read_committed)
 
+    @property
+    def is_settled(self) -> bool:
+        """Whether the leader's last result shows the consumer at the high watermark, and no open transaction."""
+        if self.last is None or self.last_s is None:
+            return False
+        return self.last.last_stable_offset == self.position.fetch_offset == self.last.high_watermark
+
     def is_behind(self, read_committed: bool) -> bool:
         """Return whether the leader's last result shows records at the consumer's position."""
         if self.last is None or self.last_s is None:

@@ -279,9 +279,11 @@ class FetchCodec:
                 at += size
         return positions
 
-    def encode_topics(self, positions: Iterable[Position]) -> list[bytes]:
-        """Encode partitions for ``RawFetch.topics``, in a flexible version."""
-        return self._grouped([(each.topic, _packed(each)) for each in positions])
+    def encode_topics(self, positions: Iterable[Position], log_starts: list[int] | None = None) -> list[bytes]:
+        """Encode partitions for ``RawFetch.topics`` in a flexible version, optionally with their log start offsets."""
+        return self._grouped(
+            [(each.topic, _packed(each, log_starts[at] if log_starts else -1)) for at, each in enumerate(positions)]
+        )
 
     def encode_request(self, request: RawFetch, client_id: str, correlation_id: int) -> list[Buffer]:
         """Encode a request in a flexible version, as buffers to send."""
@@ -571,8 +573,10 @@ def int32_at(data: bytes, at: int) -> int:
     return ((data[at] ^ 0x80) - 0x80) * 0x1000000 + (data[at + 1] << 16 | data[at + 2] << 8 | data[at + 3])
 
 
-def _packed(at: Position) -> bytes:
-    return _WANTED.pack(at.partition, at.current_leader_epoch, at.fetch_offset, at.last_fetched_epoch, -1, at.max_bytes)
+def _packed(at: Position, log_start: int) -> bytes:
+    return _WANTED.pack(
+        at.partition, at.current_leader_epoch, at.fetch_offset, at.last_fetched_epoch, log_start, at.max_bytes
+    )
 
 
 _CODECS: Final = [FetchCodec(version) for version in range(_VERSION_MAX + 1)]

@@ -35,7 +35,7 @@ from raylog.leader.flush.unflushed_reader import Found, UnflushedReader
 from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions
 from raylog.leader.read.plans import bucket_ranges, tail_after, tail_range
 from raylog.leader.read.sealed_fetch import SealedFetch
-from raylog.leader.read.subscriptions import Subscription, Subscriptions, Target, targets_of
+from raylog.leader.read.subscriptions import Subscription, Subscriptions, Target, is_caught_up, targets_of
 from raylog.leader.requests.call import Call
 from raylog.leader_log.page_reader import Leaf, PageReader
 from raylog.leader_log.row_location import object_key
@@ -110,7 +110,7 @@ class Fetch:
         self.max_bytes = min(request.max_bytes, limits.fetch_bytes_max)
         self.min_bytes: int = min(request.min_bytes, self.max_bytes) if self.wants_records else request.min_bytes
         self.max_wait_s = min(request.max_wait_ms, limits.fetch_wait_ms_max) / 1000
-        self.may_park = not targets and request.rack_id == MAY_PARK
+        self.may_park = request.rack_id == MAY_PARK
         self.read_committed = request.read_committed
         self.targets = targets
         """The partitions that the request names."""
@@ -136,16 +136,6 @@ class Fetch:
         """Return whether the consumer has caught up on every partition, as most waiting consumers have. May give false
         negatives."""
         return all(is_caught_up(target.part, target.hosted) for target in self.to_visit())
-
-
-def is_caught_up(part: Position, hosted: HostedPartition | None) -> bool:
-    """Return whether the consumer has caught up on this partition. This is a fast check that may give false
-    negatives."""
-    return (
-        hosted is not None
-        and hosted.is_serving
-        and hosted.core.is_at_end(part.fetch_offset, part.current_leader_epoch, part.last_fetched_epoch)
-    )
 
 
 def _can_use_tail_cache(fetch: Fetch, hosted: HostedPartition, bounds: FetchBounds) -> bool:
@@ -319,7 +309,12 @@ class Fetcher:
         now_s = self._clock.monotonic()
         for fetch in self._waits.expire(now_s):
             subscription = fetch.subscription
-            if fetch.may_park and subscription is not None and not (subscription.is_parked or subscription.ready):
+            if (
+                fetch.may_park
+                and subscription is not None
+                and not subscription.is_parked
+                and not subscription.has_news()
+            ):
                 subscription.is_parked = True
                 self._waits.add(fetch, [subscription], lacking_bytes=1, deadline=now_s + PARKED_S_MAX)
             else:

@@ -8,7 +8,7 @@ the gateway chooses the session id. Epoch 1 starts the subscription from scratch
   leader epoch cannot change while it is served.
 - A partition stays watched only if the response shows the consumer at its end. Otherwise the gateway names it again,
   because only the gateway knows which records have reached the client.
-- A poll that may park is not answered at ``max_wait`` if its response would be empty. Any change then ends it.
+- A poll that may park is not answered at ``max_wait`` if it has nothing new to report. Any change then ends it.
 - A new poll ends the previous one with an empty response, and takes over its partitions.
 - A subscription ends with its connection, or when it is no longer polled. The next poll then gets
   FETCH_SESSION_ID_NOT_FOUND. A poll that exceeds ``leader.subscribed_partitions_max`` gets session id 0 and no error.
@@ -56,6 +56,16 @@ class Target:
         return self.part.key
 
 
+def is_caught_up(part: Position, hosted: HostedPartition | None) -> bool:
+    """Return whether the consumer has caught up on this partition. This is a fast check that may give false
+    negatives."""
+    return (
+        hosted is not None
+        and hosted.is_serving
+        and hosted.core.is_at_end(part.fetch_offset, part.current_leader_epoch, part.last_fetched_epoch)
+    )
+
+
 def targets_of(call: Call, partitions: HostedPartitions) -> list[Target]:
     asked: LeaderFetch = call.request
     positions = fetch_codec(call.head.api_version).decode_positions(asked.body)
@@ -81,6 +91,15 @@ class Subscription:
     @property
     def has_more_than_fits(self) -> bool:
         return len(self.ready) > POLL_PARTITIONS_MAX
+
+    def has_news(self) -> bool:
+        """Return whether the response to a poll that may park would tell the gateway anything."""
+        return bool(self.ready) or not all(
+            each.hosted is not None
+            and is_caught_up(each.part, each.hosted)
+            and each.part.log_start_offset == each.hosted.core.log_start_offset
+            for each in self.named
+        )
 
     def first_ready(self) -> list[Target]:
         return list(islice(self.ready, POLL_PARTITIONS_MAX) if self.has_more_than_fits else self.ready)

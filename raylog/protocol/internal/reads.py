@@ -3,8 +3,10 @@
 - A Fetch with ``max_bytes`` 0 gets offsets but no records, as soon as ``min_bytes`` are available.
 - A Fetch with a positive session epoch polls a subscription (``raylog.leader.read.subscriptions``). Gateways of earlier
   releases never send such an epoch. Leaders of earlier releases ignore it, and respond with session id 0.
-- A poll with the rack id ``MAY_PARK`` gets no empty response at ``max_wait``. It is *parked* until one of its partitions
-  changes, or for ``PARKED_S_MAX``. Leaders of earlier releases ignore the rack id.
+- A poll with the rack id ``MAY_PARK`` gets no response at ``max_wait`` if there is nothing new. It is *parked* until a
+  partition changes, or for ``PARKED_S_MAX``. Its positions state the offsets that the gateway knows: ``fetch_offset``
+  is the high watermark and the last stable offset, and ``log_start_offset`` is set. Leaders of earlier releases ignore
+  the rack id and ``log_start_offset``.
 - For records that are not in its memory, a leader responds with a read plan (``raylog.storage.read_plan``), and sets
   ``preferred_read_replica`` to -2 if the version has that field.
 - To avoid GETs and cross-zone traffic, a gateway sends one of the ``FarFetch`` values as its client id. Every Fetch
