@@ -253,7 +253,7 @@ class LeaderChannel(RelayingProtocol):
         self.send(lambda correlation_id: encode_ping(correlation_id | OFFER_BIT)).add_done_callback(discard_result)
 
     def is_waiting(self) -> bool:
-        """Return whether the oldest request in flight is the same as at the previous call of this method.
+        """Return whether a request has been in flight since the previous call of this method, and nothing has arrived.
 
         This is polled periodically. A lack of progress suggests that the leader's node may be unreachable.
         """
@@ -356,6 +356,7 @@ class LeaderChannel(RelayingProtocol):
         super()._send()
 
     def frame_received(self, frame: bytes | memoryview) -> None:
+        self._oldest_seen = None
         if self.accepts_compressed and is_compressed(frame):
             self.start_compressing()
             self.decompress(frame)
