@@ -4,7 +4,6 @@ import math
 from collections.abc import Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import fields, is_dataclass, replace
-from functools import partial
 from typing import Any, Final
 
 from kio.schema.errors import ErrorCode
@@ -90,7 +89,7 @@ def encode_throttled(head: RequestHead, response: Response, throttle_s: float) -
 
 
 def _encode_fetch(head: RequestHead, outcome: FetchOutcome, throttle_ms: int) -> tuple[list[Part], set[ErrorCode]]:
-    return outcome.encode(partial(API_ERRORS[head.api_key].sent, version=head.api_version), throttle_ms)
+    return outcome.encode(lambda code: API_ERRORS[head.api_key].sent(code, head.api_version), throttle_ms)
 
 
 def decode_for_change(head: RequestHead, buffers: Sequence[Any]) -> Any:

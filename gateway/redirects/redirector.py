@@ -207,6 +207,10 @@ class Redirector:
         topic = replace(topic, partition_responses=(replace(result, current_leader=leader),))
         return replace(response, responses=(topic,), node_endpoints=(endpoint,))
 
+    @property
+    def must_check_fetch(self) -> bool:
+        return not self._has_fetched or (self._consumer is not None and self._consumer.has_work)
+
     async def check_fetch(self, client_id: str, subscription: Subscription) -> list[Subscribed]:
         """Return the partitions of a fetch that get NOT_LEADER_OR_FOLLOWER."""
         if not self._has_fetched:

@@ -58,9 +58,10 @@ async def _serve(
     else:
         responses = await _collect_within_budget(fetch_context, request, subscription)
         redirected = set()
-        for stray in await context.client.redirector.check_fetch(context.client_id, subscription):
-            redirected.add(stray)
-            responses[stray] = failed_partition(stray.position.partition, ErrorCode.not_leader_or_follower)
+        if context.client.redirector.must_check_fetch:
+            for stray in await context.client.redirector.check_fetch(context.client_id, subscription):
+                redirected.add(stray)
+                responses[stray] = failed_partition(stray.position.partition, ErrorCode.not_leader_or_follower)
     filled = await fill_in(fetch_context, responses) if responses else {}
     results = {entry: filled[entry.position.key] for entry in responses}
     _report_outcomes(fetch_context, subscription, results, redirected)
