@@ -394,7 +394,9 @@ class LeaderFeed:
             else:
                 are_all_current = False
         if is_last:
-            self._period_s = now_s - self._heard_s if self._had_records and self._has_responded else 0.0
+            was_parked = poll.may_park and now_s - poll.sent_s > request.max_wait_ms / 1000
+            is_steady = self._had_records and self._has_responded and not was_parked
+            self._period_s = now_s - self._heard_s if is_steady else 0.0
             self._poll, self._heard_s, self._had_records = None, now_s, self._has_responded
         if fetched.session_id == NO_SESSION and request.session_id != NO_SESSION:
             self._fall_back()
