@@ -41,6 +41,7 @@ class Consumer:
     def __init__(self, connection, has_session):
         self.connection = connection
         self.offsets = dict.fromkeys(range(PARTITIONS), 0)
+        self.told = {}
         self._sent = {}
         self._session = {"session_id": 0, "session_epoch": 0 if has_session else -1}
 
@@ -66,10 +67,15 @@ class Consumer:
             first = next(iter(self.offsets))
             self.offsets[first] = self.offsets.pop(first)
         for each in results:
+            self.told[each.partition_index] = each
             for header in headers(each.records):
                 assert header.base_offset == self.offsets[each.partition_index]
                 self.offsets[each.partition_index] += 1
         return [each.partition_index for each in results if each.records]
+
+    async def idle(self, fetches):
+        for _ in range(fetches):
+            await self.fetch(wait_ms=500)
 
 
 class World:
@@ -119,6 +125,12 @@ class World:
         assert len(self.fetchers) == self.leaders
         return consumer
 
+    async def lookout(self):
+        """Start an idle consumer, beside which the polls of later ones park. Return its task."""
+        task = asyncio.ensure_future((await self.consumer()).idle(1_000))
+        await asyncio.sleep(1.2)
+        return task
+
     async def write(self, *partitions):
         connection, batch = await self.client.connection(), kafka.batch_of(["x"], 0)
         for response in [kafka.send_batch(connection, Part("t", number), batch) for number in partitions]:
@@ -164,6 +176,46 @@ async def test_a_record_costs_nothing_for_the_quiet_partitions(world, has_sessio
     assert world.work["decoded"] == 2 * 9, "each new position, in the gateway and in its leader"
     assert world.work["visited"] <= 20 and world.work["encoded"] <= 60
     assert world.work["polls"] <= 10 + world.leaders
+
+
+@pytest.mark.long
+@both_clients
+@simulated
+async def test_idle_consumers_together_poll_a_leader_as_often_as_one(world, has_session):
+    consumers = [await world.consumer(has_session) for _ in range(5)]
+    for _ in range(2):  # the second time, the consumer that has polled for all is gone
+        await asyncio.gather(*[each.idle(4) for each in consumers])
+        world.work.clear()
+        await asyncio.gather(*[each.idle(6) for each in consumers])
+        assert 5 * world.leaders <= world.work["polls"] <= 7 * world.leaders
+        consumers.pop(0).connection.abort()
+    await world.deliver(consumers[-1], 7)
+
+
+@pytest.mark.parametrize("idle_fetches", [0, 3])
+@simulated
+async def test_an_idle_consumer_learns_of_a_new_log_start(world, idle_fetches):
+    """Without idle fetches, the log start moves while the leader does not watch the partition."""
+    await world.lookout()
+    consumer = await world.consumer()
+    await world.deliver(consumer, 0)
+    await consumer.idle(idle_fetches)
+    assert await kafka.delete_records(world.client, Part("t", 0), 1) == (ErrorCode.none, 1)
+    await consumer.idle(2)
+    assert consumer.told[0].log_start_offset == 1
+
+
+@simulated
+async def test_a_parked_poll_does_not_hide_a_leader_that_hangs(world):
+    await world.lookout()
+    consumer = await world.consumer()
+    await consumer.idle(3)
+    for leader in world.cluster.leaders.values():
+        world.cluster.pause(leader, 2.5)
+    fetching = asyncio.ensure_future(consumer.idle(3))
+    await asyncio.sleep(2.4)
+    assert not fetching.done()
+    await fetching
 
 
 @both_clients

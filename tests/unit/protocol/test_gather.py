@@ -4,7 +4,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raylog.model.runtime.buffers import Buffer
-from raylog.protocol.gather import BY_REFERENCE_BYTES, GatherBuffer, RecordsParts
+from raylog.protocol.gather import BY_REFERENCE_BYTES, FrameBuffer, GatherBuffer, RecordsParts
 
 _size = st.one_of(st.integers(0, 50), st.integers(BY_REFERENCE_BYTES - 2, BY_REFERENCE_BYTES + 2))
 _buffer = _size.map(lambda size: bytes(i % 251 for i in range(size)))
@@ -20,6 +20,17 @@ def test_writes_come_out_in_order(writes: list[Buffer | RecordsParts]) -> None:
     assert len(gathered) == len(expected)
     assert b"".join(gathered.finish()) == expected
     assert len(gathered) == len(expected)
+
+
+@given(st.lists(st.one_of(_wrapped, st.lists(_wrapped, max_size=4).map(RecordsParts)), max_size=8))
+def test_a_frame_has_its_size_and_refers_to_its_large_buffers(writes: list[Buffer | RecordsParts]) -> None:
+    frame = FrameBuffer()
+    for data in writes:
+        frame.write(data)
+    parts = [part for data in writes for part in (data if isinstance(data, RecordsParts) else [data])]
+    buffers, content = frame.finish(), b"".join(parts)
+    assert b"".join(buffers) == len(content).to_bytes(4) + content
+    assert {id(part) for part in parts if len(part) >= BY_REFERENCE_BYTES} <= set(map(id, buffers))
 
 
 def test_large_buffers_are_the_same_objects() -> None:
