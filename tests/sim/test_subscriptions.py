@@ -10,11 +10,12 @@ import pytest
 from kio.schema.errors import ErrorCode
 
 from raylog.gateway.fetch import leader_feed, subscription
+from raylog.gateway.leaders.leader_channel import LeaderChannel
 from raylog.leader.leadership.leadership import Leadership
 from raylog.leader.partitions.hosted import HostedPartition
 from raylog.leader.read import subscriptions
 from raylog.leader.read.fetch import Fetcher
-from raylog.protocol.batch import headers
+from raylog.protocol.batch import TRANSACTIONAL, headers
 from raylog.protocol.fetch_codec import FetchCodec
 from raylog.protocol.values import ms
 from tests.sim import kafka, network
@@ -28,6 +29,7 @@ from tests.sim.subscribers.full_fetch import UNAVAILABLE, FullFetch, Result
 from tests.sim.subscribers.session import Position
 from tests.sim.test_coordinator_load import SHAPE
 from tests.sim.trace import Trace
+from tests.sim.transactions import FIND_COORDINATOR, NEW
 
 FETCH = Api(1, 12)
 PARTITIONS = 40
@@ -41,6 +43,7 @@ class Consumer:
     def __init__(self, connection, has_session):
         self.connection = connection
         self.offsets = dict.fromkeys(range(PARTITIONS), 0)
+        self.isolation_level = 0
         self.told = {}
         self._sent = {}
         self._session = {"session_id": 0, "session_epoch": 0 if has_session else -1}
@@ -55,7 +58,13 @@ class Consumer:
         topics = (part_of(FETCH, "FetchTopic", topic="t", partitions=wanted),)
         limits = {"max_wait": ms(wait_ms), "min_bytes": min_bytes, "max_bytes": max_bytes}
         response = await self.connection.ask(
-            FETCH, "Fetch", topics=topics, forgotten_topics_data=(), **limits, **self._session
+            FETCH,
+            "Fetch",
+            topics=topics,
+            forgotten_topics_data=(),
+            isolation_level=self.isolation_level,
+            **limits,
+            **self._session,
         )
         results = [each for topic in response.responses for each in topic.partitions]
         assert not any(each.error_code for each in (response, *results))
@@ -203,6 +212,36 @@ async def test_an_idle_consumer_learns_of_a_new_log_start(world, idle_fetches):
     assert await kafka.delete_records(world.client, Part("t", 0), 1) == (ErrorCode.none, 1)
     await consumer.idle(2)
     assert consumer.told[0].log_start_offset == 1
+
+
+@pytest.mark.long
+@simulated
+async def test_an_open_transaction_reaches_an_idle_consumers_high_watermark(world):
+    client, name = world.client, {"transactional_id": "x"}
+    await client.ask(FIND_COORDINATOR, "FindCoordinator", key="x", key_type=1)
+    await world.lookout()
+    consumer = await world.consumer()
+    consumer.isolation_level = 1
+    await consumer.idle(4)
+    given = await client.ask(kafka.INIT_PRODUCER_ID, "InitProducerId", transaction_timeout=ms(60_000), **name)
+    producer = {"producer_id": given.producer_id, "producer_epoch": given.producer_epoch, "base_sequence": 0}
+    topics = kafka.topic_data(
+        NEW.produce, {Part("t", 0): kafka.batch_of(["x"], 0, attributes=TRANSACTIONAL, **producer)}
+    )
+    await client.ask(NEW.produce, "Produce", acks=-1, timeout=ms(3_000), topic_data=topics, **name)
+    assert await consumer.fetch(wait_ms=500) == []
+    assert (consumer.told[0].last_stable_offset, consumer.told[0].high_watermark) == (0, 1)
+
+
+@simulated
+async def test_a_parked_poll_does_not_make_its_node_look_unreachable(world):
+    await world.lookout()
+    consumer = await world.consumer()
+    await consumer.idle(2)
+    suspicions, is_waiting = [], LeaderChannel.is_waiting
+    world._monkeypatch.setattr(LeaderChannel, "is_waiting", lambda channel: suspicions.append(is_waiting(channel)))
+    await consumer.idle(4)
+    assert suspicions and not any(suspicions)
 
 
 @simulated

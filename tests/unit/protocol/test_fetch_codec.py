@@ -155,3 +155,12 @@ def test_a_truncated_response_is_invalid(version):
     for size in range(len(frame)):
         with pytest.raises(InvalidError):
             fetch_codec(version).decode_response(frame[:size])
+
+
+@pytest.mark.parametrize("wrap", [bytes, memoryview])
+@pytest.mark.parametrize("size", [126, 127, 4095, 4096, 16_382, 16_383])
+def test_records_are_read_back_at_the_sizes_where_their_encoding_changes(size, wrap):
+    codec, response = fetch_codec(16), FetchResults(0)
+    response.add(1, PartitionResult(0).with_records(b"x" * size))
+    frame = wrap(b"".join(codec.encode_response(1, response))[4:])
+    assert codec.decode_response(frame).results[1, 0].records == b"x" * size
