@@ -1,5 +1,6 @@
 """What is written comes out in order; what is large comes out as itself."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -23,6 +24,7 @@ def test_writes_come_out_in_order(writes: list[Buffer | RecordsParts]) -> None:
 
 
 @given(st.lists(st.one_of(_wrapped, st.lists(_wrapped, max_size=4).map(RecordsParts)), max_size=8))
+@pytest.mark.long
 def test_a_frame_has_its_size_and_refers_to_its_large_buffers(writes: list[Buffer | RecordsParts]) -> None:
     frame = FrameBuffer()
     for data in writes:
