@@ -47,7 +47,6 @@ from raylog.protocol.fetch_codec import (
     PartitionResult,
     RawFetch,
 )
-from raylog.protocol.internal.reads import MAY_PARK
 
 WAIT_MS_MIN: Final = 100
 """The shortest wait of a standing poll, and of a fetch that relies on one. A poll needs a round trip to report what the
@@ -72,7 +71,7 @@ class Poll:
 
     @property
     def may_park(self) -> bool:
-        return self.request.rack_id == MAY_PARK
+        return self.request.may_park
 
 
 class LeaderFeed:
@@ -301,7 +300,7 @@ class LeaderFeed:
         now_s = self._services.clock.monotonic()
         log_starts: list[int] | None = None
         if not is_awaited and self._may_park(named, now_s):
-            request.rack_id = MAY_PARK
+            request.may_park = True
             log_starts = [entry.last.log_start_offset for entry in named if entry.last is not None]
         elif 0 < wait_ms <= self._standing_ms:
             self._pulse.volunteer(self._context.reader, now_s, wait_ms / 1000)

@@ -17,7 +17,7 @@ from raylog.protocol.gather import BY_REFERENCE_BYTES, FrameBuffer, Part, Record
 from raylog.protocol.guard import MAX_ELEMENTS
 from raylog.protocol.kafka.records import AbortedTransaction, DivergingEpoch
 from raylog.protocol.values import i32, i64, producer_id
-from raylog.protocol.varints import append_uvarint, read_uvarint
+from raylog.protocol.varints import append_uvarint, read_uvarint, uvarint
 
 FETCH_KEY: Final = 1
 TOPIC_IDS_SINCE: Final = 13
@@ -58,6 +58,8 @@ _FROM_BYTES: Final = int.from_bytes
 _READ_COMMITTED: Final = 1
 _MINUS_ONE: Final = _I32.pack(-1)
 _ID_BYTES: Final = 16
+_PARK_TAG: Final = 20_000
+_PARK_TAGS: Final = b"\1" + uvarint(_PARK_TAG) + b"\0"
 _STRING_BYTES_MAX: Final = 32_767
 _DIVERGING_TAG: Final = 0
 _NO_ERROR: Final = ErrorCode.none
@@ -121,6 +123,8 @@ class RawFetch:
         """The elements of the request's list of topics, with all tagged fields removed. A topic may have several."""
         self.forgotten: list[PartitionKey] = []
         self.rack_id = ""
+        self.may_park = False
+        """Whether a poll has the tagged field that lets it park (``raylog.protocol.internal.reads``)."""
 
     @property
     def is_full(self) -> bool:
@@ -310,7 +314,7 @@ class FetchCodec:
                 b"".join(request.topics),
                 self._length(len(forgotten)),
                 b"".join(forgotten),
-                self._string(request.rack_id) + self._no_tags,
+                self._string(request.rack_id) + (_PARK_TAGS if request.may_park else self._no_tags),
             ]
         )
         return [_I32.pack(len(frame)) + frame]
@@ -342,7 +346,8 @@ class FetchCodec:
             reader.skip_tags()
         if self._version >= _RACKS_SINCE:
             request.rack_id = reader.string()
-        reader.skip_tags()
+        for _ in range(reader.tag_count()):
+            request.may_park |= reader.tagged()[0] == _PARK_TAG
         return request
 
     def _raw_topic(self, frame: bytes, reader: "_Reader") -> bytes:

@@ -18,12 +18,11 @@ from raylog.protocol.kafka.records import (
     TopicProduceResponse,
 )
 from raylog.protocol.values import NO_THROTTLE, i32, i64, timestamp, to_timestamp_ms, topic_name
-from raylog.protocol.varints import append_uvarint
+from raylog.protocol.varints import uvarint
 
 NO_ERROR: Final[ErrorCode] = ErrorCode.none
 _I16: Final = struct.Struct(">h")
 _I32: Final = struct.Struct(">i")
-_BYTES: Final[list[bytes]] = [bytes([value]) for value in range(0x80)]
 _FLEXIBLE_SINCE: Final = 9
 _RECORD_ERRORS_SINCE: Final = 8
 _LOG_START_SINCE: Final = 5
@@ -139,10 +138,4 @@ def _encode(version: int, topics: list[list[ProducedBatch]]) -> bytes:
 
 
 def _count(count: int, is_flexible: bool) -> bytes:
-    if not is_flexible:
-        return _I32.pack(count)
-    if count + 1 < len(_BYTES):
-        return _BYTES[count + 1]
-    encoded = bytearray()
-    append_uvarint(encoded, count + 1)
-    return bytes(encoded)
+    return uvarint(count + 1) if is_flexible else _I32.pack(count)

@@ -54,7 +54,7 @@ from raylog.protocol.fetch_codec import (
     RawFetch,
 )
 from raylog.protocol.gather import FILE_BYTES_MIN, RecordsParts
-from raylog.protocol.internal.reads import INLINE_BYTES_MAX, MAY_PARK, PARKED_S_MAX
+from raylog.protocol.internal.reads import INLINE_BYTES_MAX, PARKED_S_MAX
 from raylog.protocol.internal.requests import LeaderFetch
 from raylog.protocol.kafka.records import AbortedTransaction, DivergingEpoch
 from raylog.protocol.values import i32, i64, producer_id
@@ -110,7 +110,7 @@ class Fetch:
         self.max_bytes = min(request.max_bytes, limits.fetch_bytes_max)
         self.min_bytes: int = min(request.min_bytes, self.max_bytes) if self.wants_records else request.min_bytes
         self.max_wait_s = min(request.max_wait_ms, limits.fetch_wait_ms_max) / 1000
-        self.may_park = request.rack_id == MAY_PARK
+        self.may_park = request.may_park
         self.read_committed = request.read_committed
         self.targets = targets
         """The partitions that the request names."""

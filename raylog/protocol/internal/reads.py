@@ -3,10 +3,10 @@
 - A Fetch with ``max_bytes`` 0 gets offsets but no records, as soon as ``min_bytes`` are available.
 - A Fetch with a positive session epoch polls a subscription (``raylog.leader.read.subscriptions``). Gateways of earlier
   releases never send such an epoch. Leaders of earlier releases ignore it, and respond with session id 0.
-- A poll with the rack id ``MAY_PARK`` gets no response at ``max_wait`` if there is nothing new. It is *parked* until a
+- A poll with the empty tag 20,000 gets no response at ``max_wait`` if there is nothing new. It is *parked* until a
   partition changes, or for ``PARKED_S_MAX``. Its positions state the offsets that the gateway knows: ``fetch_offset``
   is the high watermark and the last stable offset, and ``log_start_offset`` is set. Leaders of earlier releases ignore
-  the rack id and ``log_start_offset``.
+  the tag and ``log_start_offset``.
 - For records that are not in its memory, a leader responds with a read plan (``raylog.storage.read_plan``), and sets
   ``preferred_read_replica`` to -2 if the version has that field.
 - To avoid GETs and cross-zone traffic, a gateway sends one of the ``FarFetch`` values as its client id. Every Fetch
@@ -27,7 +27,6 @@ from raylog.protocol.values import i32, i64, ms
 INLINE_BYTES_MAX: Final = 512
 """Up to this many bytes of a partition's batches are sent directly to a gateway in another zone. Sending only their
 location, for the gateway's zone to request separately, would take about as many bytes."""
-MAY_PARK: Final = "\0"
 PARKED_S_MAX: Final = 20.0
 """Less than the time that a gateway allows for a response after ``max_wait``."""
 _TAIL_PREFIX: Final = "\0"
