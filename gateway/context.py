@@ -28,6 +28,7 @@ from raylog.gateway.producers.lag import ProducerLag
 from raylog.gateway.producers.produce_path import ProducePaths
 from raylog.gateway.producers.recompressor import Recompressor
 from raylog.gateway.producers.sender import ProduceSender
+from raylog.gateway.producers.topic_targets import TopicTargets
 from raylog.gateway.producers.transaction_waits import TransactionWaits
 from raylog.gateway.producers.watch import ProducerWatch
 from raylog.gateway.readiness import Readiness
@@ -91,6 +92,7 @@ class GatewayServices:
     """Finds the leaders of partitions and coordinators, and sends them requests."""
     uploader: Uploader
     """Uploads batches whose leader is in another zone."""
+    topic_targets: TopicTargets
     produce_paths: ProducePaths
     """Decides which batches for leaders in other zones are uploaded."""
     recompressor: Recompressor

@@ -38,6 +38,7 @@ from raylog.gateway.metrics import GatewayMetrics
 from raylog.gateway.producers.lag import ProducerLag
 from raylog.gateway.producers.produce_path import ProducePaths
 from raylog.gateway.producers.recompressor import Recompressor
+from raylog.gateway.producers.topic_targets import TopicTargets
 from raylog.gateway.producers.transaction_waits import TransactionWaits
 from raylog.gateway.producers.watch import ProducerWatch, report_producers
 from raylog.gateway.readiness import Readiness
@@ -345,6 +346,7 @@ class Gateway:
         services = GatewayServices(
             leaders=self._leaders,
             uploader=self._uploader,
+            topic_targets=TopicTargets(self._leaders),
             produce_paths=self._produce_paths,
             recompressor=self._recompressor,
             linked=Budget(limits.linked_bytes_max),

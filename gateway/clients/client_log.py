@@ -1,6 +1,7 @@
 """Log messages about clients. They are rate-limited, because clients could otherwise flood the log."""
 
 from collections.abc import Set
+from dataclasses import asdict
 from typing import Final
 
 from kio.schema.errors import ErrorCode
@@ -51,7 +52,7 @@ class ClientLog:
     def _info(
         self, limit: LineLimit, client: str, message: str, head: RequestHead | None, values: dict[str, object]
     ) -> None:
-        asked = {} if head is None else head._asdict()
+        asked = {} if head is None else asdict(head)
         asked.pop("body_start", None)
         suppressed = limit.take_suppressed()
         if suppressed:

@@ -83,7 +83,7 @@ async def read_shared(
     # Copy the offsets, because other members' acknowledgements may move a cursor before the response arrives.
     offsets = {reading.place: reading.next_offset or 0 for reading in readings}
     request = _request(readings, wanted, wait_s)
-    head = context.head._replace(api_key=FETCH_KEY, api_version=_VERSION)
+    head = replace(context.head, api_key=FETCH_KEY, api_version=_VERSION)
     context = FetchContext(context.services, head, min(request.max_bytes, context.bytes_max), wanted.read_committed)
     # The members of a group take turns with its partitions, so a subscription would not fit the next fetch.
     subscription = Subscription(context, is_kept=False)

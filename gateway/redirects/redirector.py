@@ -156,7 +156,7 @@ class Redirector:
         if self._ordered is not None:
             self._ordered.cut_if_overloaded(now_s)
 
-    def check_batch(self, sender: ProduceSender, name: str, batch: Batch, *, header: BatchHeader) -> ErrorCode | None:
+    def check_batch(self, sender: ProduceSender, name: str, batch: Batch, header: BatchHeader) -> ErrorCode | None:
         """Note a batch of the topic ``name`` before it is admitted, and return the error to reject it with, if any."""
         if not batch.delivery.acks:
             self._may_close = False

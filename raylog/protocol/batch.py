@@ -261,10 +261,14 @@ def assigned(run: Buffer, first_offset: int, leader_epoch: int, append_time_ms: 
     return b"".join(parts)
 
 
+def view_of(records: Buffer) -> memoryview:
+    return records if isinstance(records, memoryview) else memoryview(records)
+
+
 def has_valid_crc(records: Buffer, header: BatchHeader) -> bool:
     """Return whether the batch's bytes match its CRC-32C."""
     position = header.position
-    return crc32c(memoryview(records)[position + CRC_START : position + header.size_bytes]) == header.crc
+    return crc32c(view_of(records)[position + CRC_START : position + header.size_bytes]) == header.crc
 
 
 def with_append_time(records: Buffer, header: BatchHeader, append_time_ms: int) -> tuple[bytes, BatchHeader]:

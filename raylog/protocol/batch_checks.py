@@ -8,8 +8,8 @@ compute it from only some records (kafkajs). As in Kafka, the correct value is w
 so that all later readers, including consumers, can rely on it.
 """
 
-from dataclasses import replace
-from typing import Final, NamedTuple
+from dataclasses import dataclass, replace
+from typing import Final
 
 from kio.schema.errors import ErrorCode
 
@@ -45,12 +45,18 @@ class RecordsError(InvalidError):
         self.error_code = error_code
 
 
-class Validated(NamedTuple):
+@dataclass(slots=True, init=False)
+class Validated:
     """A batch whose records have been read."""
 
     records: Buffer
     header: BatchHeader
     plain_bytes: int
+
+    def __init__(self, records: Buffer, header: BatchHeader, plain_bytes: int) -> None:
+        self.records = records
+        self.header = header
+        self.plain_bytes = plain_bytes
 
 
 def validate_records(batch: Buffer, header: BatchHeader, *, keeps_times: bool, plain_bytes_max: int) -> Validated:

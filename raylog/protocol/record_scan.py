@@ -1,11 +1,12 @@
 """Checks the structure of every record in a batch, by the rules of Kafka's ``DefaultRecord``, without copying any."""
 
-from typing import Final, NamedTuple
+from dataclasses import dataclass
+from typing import Final
 
 from raylog.model.errors import CorruptError
 from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.interpreter import let_other_threads_run
-from raylog.protocol.batch import HEADER_BYTES, BatchHeader
+from raylog.protocol.batch import HEADER_BYTES, BatchHeader, view_of
 from raylog.protocol.compression import decompress
 from raylog.protocol.records import MAX_UNCOMPRESSED_BYTES, possible_delta
 from raylog.protocol.varints import append_varint, read_varint
@@ -17,7 +18,8 @@ _PAUSE_BYTES: Final = 1 << 16
 _NO_TIMESTAMP_MS: Final = -1
 
 
-class Scan(NamedTuple):
+@dataclass(slots=True, init=False)
+class Scan:
     oldest_ms: int
     newest_ms: int
     """The highest of the producer's timestamps, and at least -1. It may exceed 64 bits."""
@@ -25,11 +27,17 @@ class Scan(NamedTuple):
     """Whether the records' offsets ascend, and stay within the batch's range."""
     has_all_keys: bool
 
+    def __init__(self, oldest_ms: int, newest_ms: int, is_numbered: bool, has_all_keys: bool) -> None:
+        self.oldest_ms = oldest_ms
+        self.newest_ms = newest_ms
+        self.is_numbered = is_numbered
+        self.has_all_keys = has_all_keys
+
 
 def plain_records(batch: Buffer, header: BatchHeader, bytes_max: int = MAX_UNCOMPRESSED_BYTES) -> bytes:
     """Return a batch's uncompressed records. Raises CorruptError, or its subclass ExpansionError."""
-    body = memoryview(batch)[header.position + HEADER_BYTES : header.end]
-    return bytes(decompress(header.codec, body, max_bytes=bytes_max))
+    body = view_of(batch)[header.position + HEADER_BYTES : header.end]
+    return bytes(decompress(header.codec, body, max_bytes=bytes_max)) if header.codec else body.tobytes()
 
 
 def scan_records(plain: bytes, header: BatchHeader) -> Scan:

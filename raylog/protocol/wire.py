@@ -12,6 +12,7 @@ return buffers to send, including the size prefix. Decoding functions take a fra
 
 import struct
 from collections.abc import Callable, Iterable
+from dataclasses import dataclass
 from functools import cache
 from typing import Any, NamedTuple, cast
 
@@ -48,9 +49,10 @@ _JOIN_BYTES = 16 * 1024
 _DECODE_ERRORS = (SerialError, ValueError, OverflowError, TypeError, KeyError)
 
 
-class RequestHead(NamedTuple):
-    """A request's header, and the position of its body in the frame. It is a tuple for speed, because one is created
-    for every request."""
+@dataclass(slots=True, init=False)
+class RequestHead:
+    """A request's header, and the position of its body in the frame. It has an explicit ``__init__``, because mypyc
+    does not compile a generated one."""
 
     api_key: int
     api_version: int
@@ -59,6 +61,15 @@ class RequestHead(NamedTuple):
     body_start: int
     """The body's position in the frame. For an API key or version without a schema it is the position after the client
     id."""
+
+    def __init__(
+        self, api_key: int, api_version: int, correlation_id: int, client_id: str | None, body_start: int
+    ) -> None:
+        self.api_key = api_key
+        self.api_version = api_version
+        self.correlation_id = correlation_id
+        self.client_id = client_id
+        self.body_start = body_start
 
 
 class _Codec(NamedTuple):

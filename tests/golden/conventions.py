@@ -149,6 +149,14 @@ def poll(name: str, version: int, topic: str | int, client_id: str, *, is_far: b
     return frame(name, partial(codec.encode_request, body, client_id, ID), read, value)
 
 
+def parking_poll() -> Golden:
+    codec, body = fetch_codec(versions.FETCH_BY_ID), RawFetch(500, 1, 2**20, read_committed=True)
+    body.session_id, body.session_epoch, body.may_park = 11, 2, True
+    body.topics = codec.encode_topics([Position(TOPIC_ID.int, 2, 100, 1000)], [40])
+    write = partial(codec.encode_request, body, "app", ID)
+    return frame("poll-that-may-park", write, typed("body.may_park"), ("LeaderFetch", True))
+
+
 def read_tail_request(data: bytes) -> tuple[Any, ...]:
     request = decoded(data)
     (at,) = fetch_codec(versions.FETCH_BY_ID).decode_positions(request.body)
@@ -227,6 +235,7 @@ CONVENTIONS = [
         ("OffsetForLeaderEpochRequest", ()),
     ),
     poll("poll", versions.FETCH_BY_NAME, "orders", "app", is_far=False, wants_bounds=False),
+    parking_poll(),
     poll("poll-for-plans", versions.FETCH_BY_ID, TOPIC_ID.int, reads.FarFetch.PLANS, is_far=True, wants_bounds=False),
     poll("poll-for-bounds", versions.FETCH_BY_ID, TOPIC_ID.int, reads.FarFetch.BOUNDS, is_far=True, wants_bounds=True),
     frame(

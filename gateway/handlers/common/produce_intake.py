@@ -12,18 +12,14 @@ from kio.schema.errors import ErrorCode
 from raylog.gateway.context import RequestContext
 from raylog.gateway.leaders.budget import Budget
 from raylog.gateway.producers.delivery import Batch, Delivery
+from raylog.gateway.producers.topic_targets import LeaderTarget, TopicTarget
 from raylog.model.audit import AUDIT_PROTECTED, AUDIT_TOPIC
 from raylog.model.errors import CorruptError
-from raylog.model.ids import LeaderId
-from raylog.model.links import LINK
-from raylog.model.routing import TopicRoute
 from raylog.model.runtime.buffers import Buffer
-from raylog.model.settings.topic_config import TopicConfig
 from raylog.protocol.batch import BatchHeader, read_header
 from raylog.protocol.batch_checks import RecordsError, validate, validate_records
 from raylog.protocol.kafka.records import PartitionProduceData, ProduceRequest, ProduceResponse, TopicKey, topic_key
 from raylog.protocol.produce_results import failure
-from raylog.protocol.recompression import CODECS
 from raylog.protocol.timeouts import leader_timeout_ms
 from raylog.protocol.topic_produce import ProducePart, TopicProduce
 from raylog.protocol.values import to_ms
@@ -52,15 +48,13 @@ class _Intake:
     def __init__(self, context: RequestContext, acks: int, timeout_ms: int, transactional_id: str | None) -> None:
         self._context = context
         self._services = context.services
-        self._router = context.services.leaders.router
         self._sender = context.client.begin_produce()
         self._delivery = Delivery(
             context.head, context.frame, acks, leader_timeout_ms(timeout_ms), transactional_id, self._sender.loop
         )
         self._delivery.is_unchanged &= self._delivery.timeout_ms == timeout_ms
         self._now_ms = context.services.clock.wall_ms()
-        self._is_remote: dict[LeaderId, bool] = {}
-        """The request's leaders, and whether each is in another zone."""
+        self._leaders: dict[LeaderTarget, None] = {}
         self._linked_bytes = 0
         self._newest_ms = 0
         self._transactional: list[BatchHeader] = []
@@ -68,17 +62,17 @@ class _Intake:
 
     def add_topic(self, topic: TopicKey, parts: Iterable[ProducePart | PartitionProduceData]) -> None:
         batches = [self._delivery.add(topic, part.index, part.records or b"") for part in parts]
-        route = self._router.topic(topic) if isinstance(topic, str) else self._router.topic_by_id(topic)
-        if route is None:
+        target = self._services.topic_targets.topic(topic)
+        if target is None:
             error = ErrorCode.unknown_topic_or_partition if isinstance(topic, str) else ErrorCode.unknown_topic_id
             for batch in batches:
                 self._add_unroutable(batch, error)
-        elif route.internal:  # only coordinators may write here, as they must parse every record
-            message = AUDIT_PROTECTED if route.name == AUDIT_TOPIC else None
+        elif target.is_internal:  # only coordinators may write here, as they must parse every record
+            message = AUDIT_PROTECTED if target.name == AUDIT_TOPIC else None
             for batch in batches:
                 batch.result = failure(ErrorCode.invalid_topic_exception, message)
         else:
-            self._add_batches(route, batches)
+            self._add_batches(target, batches)
 
     def submit(self) -> asyncio.Future[Buffer | ProduceResponse]:
         """Start sending, and stop reading from the client while a memory budget that it uses is exceeded.
@@ -87,14 +81,14 @@ class _Intake:
         other topics continue.
         """
         response = self._delivery.response
-        now_s = self._services.clock.monotonic()
+        now_s = self._sender.last_request_s
         self._services.producer_lag.received(now_s, self._sender, self._newest_ms, len(self._context.frame))
         if self._transactional and self._delivery.acks:
             name, presence = self._delivery.transactional_id or "", self._context.client.presence
             self._services.transaction_waits.measure_produce(name, self._transactional, response, presence)
         self._sender.submit(self._delivery)
-        for leader_id in self._is_remote:
-            self._hold_if_over(self._router.budget(leader_id))
+        for leader in self._leaders:
+            self._hold_if_over(leader.budget)
         if self._delivery.is_recompressed:
             self._hold_if_over(self._sender.recompressions.backlog)
         if self._linked_bytes:
@@ -102,49 +96,45 @@ class _Intake:
             self._hold_if_over(self._services.linked)
         return response
 
-    def _add_batches(self, route: TopicRoute, batches: list[Batch]) -> None:
-        routes = self._services.leaders.routes.index
-        settings, is_linked = routes.settings(route), LINK in route.configs
-        codec = CODECS.get(settings.compression_type)
+    def _add_batches(self, topic: TopicTarget, batches: list[Batch]) -> None:
         work = None if self._context.client.listener.is_load_balanced else self._services.leaders.work
         redirector = self._context.client.redirector
-        redirector.note_batch_limit(settings.max_message_bytes)
+        redirector.note_batch_limit(topic.batch_bytes_max)
         remote: list[tuple[Batch, BatchHeader]] = []
         for batch in batches:
-            error, leader_id = routes.leader_of(route, batch.index)
-            if error:
-                self._add_unroutable(batch, error)
+            leader = self._services.topic_targets.leader(topic, batch.index)
+            if not isinstance(leader, LeaderTarget):
+                self._add_unroutable(batch, leader)
                 continue
             try:
-                header, needs_thread = self._validate(batch, settings, codec)
+                header, needs_thread = self._validate(batch, topic)
             except RecordsError as refused:
                 batch.result = failure(refused.error_code, str(refused))
                 continue
             if header.transactional and self._delivery.transactional_id is None:  # it would bypass that id's ACLs
                 batch.result = failure(ErrorCode.transactional_id_authorization_failed, _NO_TRANSACTIONAL_ID)
                 continue
-            redirect = redirector.check_batch(self._sender, route.name, batch, header=header)
+            redirect = redirector.check_batch(self._sender, topic.name, batch, header)
             if not self._sender.admit(batch, header, redirect):
                 continue
-            batch.route, batch.leader_id = route, leader_id
+            batch.route, batch.leader_id = topic.route, leader.leader_id
             if work is not None:
-                work.add(route.name, batch.index, header.size_bytes)
+                work.add(topic.name, batch.index, header.size_bytes)
             self._newest_ms = max(self._newest_ms, header.max_timestamp_ms)
             if header.producer_id >= 0:
                 self._context.client.has_producer_id = True
                 if header.transactional:
                     self._transactional.append(header)
-            if is_linked:
+            if topic.is_linked:
                 self._linked_bytes += header.size_bytes
-            if leader_id not in self._is_remote:
-                self._is_remote[leader_id] = self._router.is_in_other_zone(leader_id)
+            self._leaders[leader] = None
             if needs_thread:
-                self._sender.recompressions.add(batch, header, settings)
+                self._sender.recompressions.add(batch, header, topic.settings)
                 self._delivery.is_recompressed, self._delivery.is_unchanged = True, False
-            elif self._is_remote[leader_id]:
+            elif leader.is_remote:
                 remote.append((batch, header))
         if remote:
-            self._services.produce_paths.assign(route, remote, self._now_ms)
+            self._services.produce_paths.assign(topic.route, remote, self._now_ms)
 
     def _add_unroutable(self, batch: Batch, error: ErrorCode) -> None:
         try:
@@ -154,15 +144,15 @@ class _Intake:
         else:
             self._sender.admit(batch, header, error)
 
-    def _validate(self, batch: Batch, settings: TopicConfig, codec: int | None) -> tuple[BatchHeader, bool]:
+    def _validate(self, batch: Batch, topic: TopicTarget) -> tuple[BatchHeader, bool]:
         """Return the batch's header, and whether a thread must still validate or convert its records. A wrong max
         timestamp or offset delta is corrected. Raises RecordsError."""
         records, version = batch.records, self._context.head.api_version
-        header = validate(records, max_batch_bytes=settings.max_message_bytes, api_version=version)
-        if codec is not None and codec != header.codec:
+        header = validate(records, max_batch_bytes=topic.batch_bytes_max, api_version=version)
+        if topic.codec is not None and topic.codec != header.codec:
             return header, True
-        sample, keeps_times = self._sender.sample, not settings.log_append_time
-        if not sample.selects(records, header, self._now_ms, compacted=settings.compacted, keeps_times=keeps_times):
+        sample, keeps_times = self._sender.sample, topic.keeps_times
+        if not sample.selects(records, header, self._now_ms, compacted=topic.is_compacted, keeps_times=keeps_times):
             return header, False
         if header.size_bytes > self._inline_bytes_left:
             return header, True

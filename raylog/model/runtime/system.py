@@ -252,10 +252,10 @@ def keep_alive(connection: socket.socket, idle_s: int) -> None:
 def has_peer_closed(connection: socket.socket) -> bool:
     """Return whether the peer has closed or reset the connection, even if data is still unread. Only Linux detects
     a close reliably."""
-    if connection.fileno() < 0:  # a TLS transport learns later that its socket is closed
+    if (fd := connection.fileno()) < 0:  # a TLS transport learns later that its socket is closed
         return True
     watch = select.poll()
-    watch.register(connection.fileno(), getattr(select, "POLLRDHUP", select.POLLHUP))
+    watch.register(fd, PEER_SHUT_DOWN)
     return bool(watch.poll(0))
 
 

@@ -150,7 +150,8 @@ def sent(*ages_ms: int, codec: int = NONE, attributes: int = 0, **fields: int) -
 
 def accepted(records: bytes, *, keeps_times: bool = True) -> tuple[bytes, BatchHeader]:
     header = validate(records, max_batch_bytes=MAX_BYTES)
-    taken, header, _ = validate_records(records, header, keeps_times=keeps_times, plain_bytes_max=MAX_BYTES)
+    valid = validate_records(records, header, keeps_times=keeps_times, plain_bytes_max=MAX_BYTES)
+    taken, header = valid.records, valid.header
     assert header == read_header(taken)
     assert has_valid_crc(taken, header)
     return bytes(taken), header

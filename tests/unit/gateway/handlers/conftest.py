@@ -355,6 +355,7 @@ class Desk:
         self.services = GatewayServices(
             leaders=leaders,
             uploader=None,  # type: ignore[arg-type]
+            topic_targets=None,  # type: ignore[arg-type]
             produce_paths=None,  # type: ignore[arg-type]
             recompressor=None,  # type: ignore[arg-type]
             linked=Budget(limits.linked_bytes_max),
