@@ -144,7 +144,7 @@ class ProduceSender:
         self._moving: set[Hashable] = set()
         """The partitions whose batches wait for the end of a move."""
         self._awaited_budgets: set[Budget] = set()
-        self._is_sending = False
+        self._is_sending = self._is_send_due = False
         self._skips_uploads = False
         self._request = self._last_completed = 0
         self._now_s = 0.0
@@ -485,8 +485,14 @@ class ProduceSender:
             self._handle_error(batch, failure(outcome.error_code, str(outcome)), leader_id)
         else:
             self._handle_silence(batch, outcome)
-        if self._ready:
-            self._send_ready()
+        if self._ready and not self._is_send_due:
+            self._is_send_due = True
+            self.loop.call_soon(self._send_settled)
+
+    def _send_settled(self) -> None:
+        """Run once for the outcomes that arrive together, because each attempt goes through a whole request."""
+        self._is_send_due = False
+        self._send_ready()
 
     def _handle_silence(self, batch: Batch, error: BaseException) -> None:
         """Resend or fail a batch that has timed out, or whose connection was lost."""
