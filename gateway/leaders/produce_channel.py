@@ -138,7 +138,8 @@ class ProduceChannel(LeaderChannel):
         if not is_result_table(frame):
             super().frame_received(frame)
             return
-        settled = [(self._flights.pop(number), result) for number, result in decode_results(frame)]
+        flights = self._flights  # after an unexpected error, a leader may report a row twice
+        settled = [(flights.pop(number), result) for number, result in decode_results(frame) if number in flights]
         # Not immediately: the outcomes of earlier batches, such as their timeouts, may already be scheduled.
         self._loop.call_soon(_settle_all, settled)
         if len(self._flights) == self._table.count:
