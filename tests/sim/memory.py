@@ -4,13 +4,14 @@ The check does not trust the roles' own accounting. It follows references from a
 collector does, and adds up the requests that it finds in any queue or closure. That is slow, so a process is measured
 only once it has received enough requests to be over its limit.
 
-The limits are soft: they take effect only after the request that exceeds them. So each connection may add one request,
-and so may each leader.
+The limits are soft: they take effect only after the request that exceeds them. So each connection may add one request
+or batch table, and so may each leader.
 """
 
 import asyncio
 import gc
 import logging
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 from contextvars import Context
 from enum import Enum
@@ -21,11 +22,12 @@ from prometheus_client import CollectorRegistry
 from prometheus_client.metrics import MetricWrapperBase
 
 from raylog.controller.controller import Controller
+from raylog.gateway.leaders.produce_channel import Flight
 from raylog.lab.model.loop import Handle
-from raylog.leader.requests.call import Call
+from raylog.leader.requests.batch_call import BatchCall
 from raylog.leader.write.acks import Acks
 from raylog.model.limits import Limits
-from raylog.protocol.topic_produce import PRODUCE
+from raylog.storage.reference import is_reference
 from tests.sim.loop import Process
 from tests.sim.network import SimNetwork, is_produce
 
@@ -76,16 +78,26 @@ class MemoryCheck:
 
 
 def _gateway_bytes(process: Process) -> int:
-    """Return the size of the clients' Produce requests that are still in memory."""
-    return sum(len(each) for each in _reachable(process) if type(each) is bytes and is_produce(each))
+    """Return the size of the clients' Produce requests that are still in memory, and of the copies in flight."""
+    found = list(_reachable(process))
+    copies = [each.records for each in found if isinstance(each, Flight) and type(each.records) is bytes]
+    requests = [each for each in found if type(each) is bytes and is_produce(each)]
+    return sum(map(len, requests)) + sum(len(each) for each in copies if not is_reference(each))
 
 
 def _leader_bytes(process: Process) -> int:
-    """Return the size of the Produce requests that wait to be appended, except for one on each paused connection."""
-    calls = [each for each in _reachable(process) if type(each) is Call and each.head.api_key == PRODUCE]
-    calls.sort(key=lambda call: call.size_bytes)
-    largest = {id(call.connection): call.size_bytes for call in calls if not call.connection.is_reading}
-    return sum(call.size_bytes for call in calls) - sum(largest.values())
+    """Return the size of the batches that wait to be appended, except for one frame of each paused connection."""
+    frames: dict[Any, Counter[object]] = defaultdict(Counter)
+    for each in _reachable(process):
+        if type(each) is BatchCall:
+            frames[each.connection][_frame_of(each)] += each.size_bytes
+    return sum(own.total() - (0 if connection.is_reading else max(own.values())) for connection, own in frames.items())
+
+
+def _frame_of(call: Any) -> tuple[str, int]:
+    if call._report == call.connection._add_result:
+        return "table", call.connection._transport.peer.tables.table_of(call._number)
+    return "request", call.request
 
 
 def _reachable(process: Process) -> Iterator[Any]:

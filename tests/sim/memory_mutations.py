@@ -5,7 +5,7 @@ from unittest.mock import patch
 
 from raylog.gateway.producers.delivery import Delivery
 from raylog.gateway.producers.sender import ProduceSender
-from raylog.leader.requests.call import Call
+from raylog.leader.requests.batch_call import BatchCall
 from raylog.leader.write.transaction_admission import TransactionAdmission
 from tests.sim.detection.mutation import mutation
 from tests.sim.order_mutations import _respond_but_keep
@@ -42,11 +42,11 @@ def a_closed_connection_frees_uploaded_records() -> Iterator[None]:
     anomaly="^memory: leader", needs=lambda shape: shape.has_transactions and shape.limits.leader.early_bytes_max <= 400
 )
 def every_unverified_request_counts() -> Iterator[None]:
-    """A leader checks its limit only for the first request of a producer that waits for its coordinator."""
+    """A leader checks its limit only for the first batch of a producer that waits for its coordinator."""
     has_room = TransactionAdmission._has_room
 
-    def has_room_or_queue(self: TransactionAdmission, call: Call) -> bool:
-        return call.request.transactional_id in self._queues or has_room(self, call)
+    def has_room_or_queue(self: TransactionAdmission, call: BatchCall) -> bool:
+        return call.row.transactional_id in self._queues or has_room(self, call)
 
     with patch.object(TransactionAdmission, "_has_room", has_room_or_queue):
         yield

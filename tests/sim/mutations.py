@@ -317,11 +317,9 @@ def duplicates_wait_for_durability() -> Iterator[None]:
     """The response to a duplicate batch does not wait until the original is durable."""
     right = Acks.respond_when_durable
 
-    def answer(self: Acks, lsn: Any, call: Any, response: Any, timeout_s: float, timed_out: Any) -> None:
+    def answer(self: Acks, lsn: Any, call: Any, result: Any) -> None:
         newest = self._appended[-1].at if self._appended else -1.0
-        right(
-            self, lsn if newest == self._clock.monotonic() else self.durable_lsn, call, response, timeout_s, timed_out
-        )
+        right(self, lsn if newest == self._clock.monotonic() else self.durable_lsn, call, result)
 
     with patch.object(Acks, "respond_when_durable", answer):
         yield

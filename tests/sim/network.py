@@ -18,7 +18,12 @@ from random import Random
 from typing import Any
 from unittest.mock import patch
 
+from raylog.gateway.leaders.produce_channel import ProduceChannel
 from raylog.model.runtime import system
+from raylog.protocol.internal.connection import decode_origin
+from raylog.protocol.internal.writes import is_batch_table
+from raylog.protocol.topic_produce import PRODUCE
+from tests.sim.batch_tables import TableWatch
 from tests.sim.loop import Process, SimLoop, this_process
 from tests.sim.relay.wire import without_relay
 from tests.sim.request_faults import Fault
@@ -37,13 +42,12 @@ def is_produce(frame: bytes) -> bool:
     return _PRODUCE_HEADER.match(frame) is not None
 
 
-def _produce_sizes(content: bytes) -> Iterator[int]:
-    """Yield the size of each Produce request in a sequence of frames."""
+def _frames(content: bytes) -> Iterator[tuple[int, bytes]]:
+    """Yield each frame's announced size, and as much of the frame as ``content`` has."""
     start = 0
     while start < len(content):
         size_bytes = int.from_bytes(content[start : start + 4])
-        if _PRODUCE_HEADER.match(content, start + 4):
-            yield size_bytes
+        yield size_bytes, content[start + 4 : start + 4 + size_bytes]
         start += 4 + size_bytes
 
 
@@ -139,6 +143,8 @@ class SimTransport(asyncio.Transport):
         """Whether this side opened the connection."""
         self.produce_bytes_max = 0
         """The size of the largest Produce request on this connection."""
+        self.tables = TableWatch(network._trace, process.name)
+        """The batch tables that this side has sent."""
         self.is_gone = False
         self.loses_data = False
         """Whether data in flight to this side is dropped."""
@@ -175,9 +181,7 @@ class SimTransport(asyncio.Transport):
         self._untaken_bytes += len(content)
         self._network.note_write(self.process, self.peer.process, content)
         requests = without_relay(self.protocol, content) if self.is_caller else b""
-        for size_bytes in _produce_sizes(requests):
-            self.peer.process.produce_bytes += size_bytes
-            self.produce_bytes_max = self.peer.produce_bytes_max = max(self.produce_bytes_max, size_bytes)
+        self._count_batches(requests)
         fault = self._fault_of(requests)
         if fault is not None:
             self._suffer(fault)
@@ -187,6 +191,19 @@ class SimTransport(asyncio.Transport):
             self._is_write_paused = True
             self.protocol.pause_writing()
 
+    def _count_batches(self, requests: bytes) -> None:
+        for size_bytes, frame in _frames(requests):
+            if is_produce(frame):
+                self.tables.has_requests |= decode_origin(frame) is None
+                self.peer.process.produce_bytes += size_bytes
+                self.produce_bytes_max = self.peer.produce_bytes_max = max(self.produce_bytes_max, size_bytes)
+            elif self._is_table(frame):
+                self.tables.add(frame, self.protocol)
+                self.peer.process.produce_bytes += size_bytes
+
+    def _is_table(self, frame: bytes) -> bool:
+        return isinstance(self.protocol, ProduceChannel) and is_batch_table(frame)  # a handshake has random bytes
+
     def _fault_of(self, content: bytes) -> Fault | None:
         """Only connections between roles have request faults."""
         if self.peer.process.faults is None:
@@ -194,6 +211,8 @@ class SimTransport(asyncio.Transport):
         roles = f"{self.process.kind} {self.peer.process.kind}"
         if not self.is_caller:
             return self.process.fault(f"response {roles}")
+        if self._is_table(content[4:]):
+            return self.process.fault(f"call {roles} {PRODUCE}")
         is_plain = len(content) > 7 and content[0] == content[4] == content[6] == 0  # not compressed, not a handshake
         return self.process.fault(f"call {roles} {content[5] if is_plain else 'other'}")
 

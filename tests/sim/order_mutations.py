@@ -6,10 +6,12 @@ from unittest.mock import patch
 
 from kio.schema.errors import ErrorCode
 
+from raylog.gateway.leaders import produce_channel
 from raylog.gateway.producers.delivery import Delivery
 from raylog.gateway.producers.sender import ProduceSender
-from raylog.model.errors import RetryError
+from raylog.model.errors import RetryError, StaleRouteError
 from raylog.partition.produce_order import AppendOrder, SendOrder
+from raylog.protocol.produce_results import failure, produce_response
 from tests.sim.detection.mutation import mutation
 from tests.sim.shape import Shape
 
@@ -109,20 +111,27 @@ def a_slow_leader_gets_the_whole_timeout() -> Iterator[None]:
     """A gateway gives up on every request that holds up another response."""
 
     def give_up(self: ProduceSender, now_s: float) -> None:
-        for response, request in self._in_flight.items():
-            is_overdue = request.sent_s <= now_s - self._router.straggler_s_max
-            if is_overdue and request.delivery.number <= self._last_completed and not response.done():
-                response.set_exception(RetryError("The leader is slow."))
+        for turn in self._order.sent():
+            flight = turn.batch.flight
+            if flight.sent_s <= now_s - self._router.straggler_s_max and turn.request <= self._last_completed:
+                self.loop.call_soon(flight.settle, RetryError("The leader is slow."))
 
     with patch.object(ProduceSender, "fail_blocking_requests", give_up):
         yield
 
 
+@mutation(anomaly="duplicate", directed="pipelined", needs=_streams)
+def only_an_unsent_table_is_resent() -> Iterator[None]:
+    """After a lost connection, a gateway takes all rows for those of a table that has not left."""
+    with patch.object(produce_channel, "UnansweredError", StaleRouteError):
+        yield
+
+
 def _respond_but_keep(_: ProduceSender, delivery: Delivery) -> None:
     for batch in delivery.batches:
-        batch.result = batch.result or batch.refusal(ErrorCode.request_timed_out)
+        batch.result = batch.result or failure(ErrorCode.request_timed_out)
     if not delivery.response.done():
-        delivery.response.set_result(delivery._merged())
+        delivery.response.set_result(produce_response(delivery.head.api_version, delivery.batches))
 
 
 @mutation(anomaly="^late write:")

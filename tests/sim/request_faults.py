@@ -4,7 +4,8 @@ The bucket, the network and the controller's client describe each request by its
 to the specific. New requests in the product are therefore covered without a change here.
 
 - ``bucket gateway put-new uploads``: the role, the operation and the kind of key.
-- ``call gateway leader 0``: the two roles and the API key. ``response`` and ``connect`` have the roles only.
+- ``call gateway leader 0``: the two roles and the API key, which for a batch table is that of Produce. ``response`` and
+  ``connect`` have the roles only.
 - ``controller watch_routes gateway``: the method and the role. This one is a routing update.
 """
 

@@ -114,7 +114,9 @@ def test_writes_pass_a_flood_in_a_slow_gateway(monkeypatch, name):
 
 @pytest.mark.parametrize("name", ["OffsetCommit", "ListOffsets", "Produce of one record", "Produce with acks=0"])
 def test_writes_pass_a_flood_in_a_slow_leader(monkeypatch, name):
-    Cpus(monkeypatch).charge(LeaderConnection, "_serve", 0.002)
+    cpus = Cpus(monkeypatch)
+    cpus.charge(LeaderConnection, "_serve", 0.002)
+    cpus.charge(LeaderConnection, "_serve_batch", 0.002)
     waits_s = simulate(FLOODS[name], "file")
     assert max(waits_s) < 1 < 2 < sum(waits_s)
 

@@ -14,6 +14,7 @@ import pytest
 from raylog.controller.controller import Controller
 from raylog.partition.produce_order import EARLIER_BATCH_FAILED, RETRY_EARLIER_BATCH
 from raylog.storage.keys import UPLOADS_PREFIX
+from tests.sim.batch_tables import TABLE_EVENTS
 from tests.sim.pool import Outcome, run_seed, run_seeds
 from tests.sim.relay.file_system import FileFault
 from tests.sim.run import simulate
@@ -104,7 +105,7 @@ def test_nothing_is_lost_whatever_happens() -> None:
     outcomes = list(run_seeds(map(str, range(SEEDS))))
     seen = _events_of_sound(outcomes)
     assert 0.6 * sum(outcome.sent for outcome in outcomes) < sum(outcome.acknowledged for outcome in outcomes)
-    assert all(seen[what] >= 3 for what in (*TROUBLE, "upgraded")), seen
+    assert all(seen[what] >= 3 for what in (*TROUBLE, *TABLE_EVENTS, "upgraded")), seen
     assert all(seen[what] for what in (*FILE_FAULTS, "ring-read", "wal-read", "relayed")), seen
 
 
