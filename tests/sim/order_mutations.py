@@ -127,6 +127,12 @@ def only_an_unsent_table_is_resent() -> Iterator[None]:
         yield
 
 
+@mutation(anomaly="^late write:", directed="suspended_table")
+def a_late_table_does_not_leave() -> Iterator[None]:
+    with _returns(produce_channel.ProduceChannel, "_has_late_row", False):
+        yield
+
+
 def _respond_but_keep(_: ProduceSender, delivery: Delivery) -> None:
     for batch in delivery.batches:
         batch.result = batch.result or failure(ErrorCode.request_timed_out)

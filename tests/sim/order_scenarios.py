@@ -1,12 +1,16 @@
 """Directed scenarios for the order of a producer's batches (docs/design/produce-order.md)."""
 
 import asyncio
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import replace
+from typing import Any
 
+from raylog.gateway.leaders.produce_channel import TABLE_GAP_S, ProduceChannel
+from raylog.gateway.presence import STUCK_S
 from raylog.leader.leader import Leader
 from raylog.model.admin import Move
-from tests.sim.kafka import Part
+from tests.sim import kafka
+from tests.sim.kafka import Connection, Part
 from tests.sim.loop import Process
 from tests.sim.nemesis import Nemesis
 from tests.sim.producer.profiles import LIBRDKAFKA, PROFILES, Settings
@@ -81,6 +85,44 @@ async def _write_during_move(run: Run, name: str) -> None:
         while cluster.faults.remaining_s:
             await send()
         await producer.flush()
+
+
+async def suspended_table(run: Run) -> None:
+    """Suspend a gateway while a table lingers, until the client of its row has long given up."""
+    run.world.is_over = True  # the usual clients' tables would linger too
+    await Process(run.loop, "lingerer", "clients").run(_abandon_lingering_row(run))
+
+
+async def _abandon_lingering_row(run: Run) -> None:
+    client, cluster, part = run.client("lingerer"), run.cluster, Part("lingering", 0)
+    await kafka.ensure_topic(client, part.topic, 1, {"raylog.wal": "object"})
+    await asyncio.sleep(3.0)  # for the topic's route, and the usual clients' last batches
+
+    def send(connection: Connection) -> asyncio.Future[Any]:
+        return kafka.send_batch(connection, part, kafka.batch_of(["x"], run.clock.wall_ms()))
+
+    def is_lingering() -> bool:
+        channels = (each.protocol for each in cluster.network.open)
+        return any(isinstance(each, ProduceChannel) and each._table_timer for each in channels)
+
+    with closing(await client.connect(Connection)) as one, closing(await client.connect(Connection)) as other:
+        for _ in range(50):
+            _, before = kafka.produce_outcome(await send(one))
+            responses = [send(one), send(other)]
+            await asyncio.sleep(TABLE_GAP_S * 0.75)
+            if is_lingering():
+                break
+            await asyncio.gather(*responses)
+        assert is_lingering(), "no table has lingered"
+        cluster.pause(cluster.gateways[0], STUCK_S + 0.2)
+        for response in responses:
+            response.cancel()
+    await asyncio.sleep(STUCK_S + 2.0)
+    with closing(await client.connect(Connection)) as connection:
+        _, after = kafka.produce_outcome(await send(connection))
+    assert 0 <= before < after, "a batch has failed"
+    if after > before + 2:
+        run.world.odd("late write: a table left after its gateway's suspension")
 
 
 async def slow_leaders(run: Run) -> None:

@@ -255,6 +255,8 @@ class Run:
             clients += self.application.members
         if self.shape.has_bulk_loader:
             clients.append(self._bulk_loader)
+        if self.shape.has_chorus:
+            clients += self.producers.chorus()
         clients += self._extremes
         return clients + access.clients(self.cluster, world, self.client)
 

@@ -33,6 +33,7 @@ from tests.sim.order_scenarios import (
     overtaking_moves,
     pipelined,
     slow_leaders,
+    suspended_table,
 )
 from tests.sim.partner_scenarios import (
     PARTNERS_SHAPE,
@@ -409,6 +410,7 @@ SCENARIOS = {
     "pipelined": (PIPELINED_SHAPE, pipelined),
     "redirects": (REDIRECTS_SHAPE, redirects),
     "relay_faults": (RELAY_SHAPE, relay_faults),
+    "suspended_table": (OVERTAKING_SHAPE, suspended_table),
     "slow_leaders": (SLOW_LEADERS_SHAPE, slow_leaders),
     "expired_uploads": (EXPIRED_UPLOADS_SHAPE, expired_uploads),
     "failed_verifications": (TRANSACTIONS_SHAPE, failed_verifications),

@@ -171,6 +171,8 @@ class Shape:
     """A branch is created during the faults, and checked at the end."""
     has_bulk_loader: bool = False
     """One producer never slows down, and one request on the first gateway's Produce path has a long delay."""
+    has_chorus: bool = False
+    """Whether several producers send at the same moments."""
     has_streaming_producers: bool = False
     """Each producer writes steadily to a partition or two, so a failed batch has others in flight behind it."""
     has_lasting_clients: bool = False
@@ -252,6 +254,7 @@ class Shape:
         for draw in (_with_features, _with_limits, _with_faults, _with_operations, _with_gateways, *costly):
             shape = draw(shape, Random(f"{seed}/{draw.__name__}"))
         if "/" not in seed:
+            shape = replace(shape, has_chorus=not is_plain and Random(f"{seed}/chorus").random() < 0.25)
             shape = _with_extremes(shape, Random(f"{seed}/extremes"))
             shape = shape if is_plain else _with_upgrade(shape, Random(f"{seed}/old upgrades"))
             shape = replace(shape, has_slow_phase=Random(f"{seed}/months").random() < 0.1)

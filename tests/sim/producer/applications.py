@@ -47,6 +47,16 @@ class Producers(Listener):
         idempotent = 0 if self._cluster.shape.has_crowd else 2
         return [self.application(f"p{index}", is_idempotent=index < idempotent) for index in range(4)]
 
+    def chorus(self) -> list["Application"]:
+        """Return applications that send at the same moments, so that their batches share tables."""
+        idempotent = 0 if self._cluster.shape.has_crowd else 2
+        return [
+            PunctualApplication(
+                self, self._make_client(f"chorus{index}"), is_idempotent=index < idempotent, pause_s=0.8
+            )
+            for index in range(6)
+        ]
+
     def application(self, name: str, *, is_idempotent: bool, pause_s: float | None = None) -> "Application":
         client = self._make_client(name)
         pause_s = pause_s or client.rng.choice((0.3, 0.8, 1.6))
@@ -198,4 +208,18 @@ class StreamingApplication(Application):
             if self._is_idempotent and rng.random() < 0.3:
                 producer.change_broker()
             await producer.flush(_PENDING_MAX)
+        await producer.flush()
+
+
+class PunctualApplication(Application):
+    """Sends at each multiple of its pause, to a partition that depends only on the time."""
+
+    async def _produce(self, producer: Producer) -> None:
+        loop, parts = asyncio.get_running_loop(), self._world.parts
+        while not (self._world.is_over or producer.is_closed):
+            beat = round(loop.time() / self._pause_s) + 1
+            await asyncio.sleep(beat * self._pause_s - loop.time())
+            if not producer.is_closed:
+                self._producers.send(producer, self._client, [parts[beat % len(parts)]])
+                await producer.flush(_PENDING_MAX)
         await producer.flush()
