@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.models.batch_tables import TableWorld
 from tests.models.explore import Model, explore
 from tests.models.fenced_log import FencedLogModel
 from tests.models.produce_order import ProduceOrderModel
@@ -42,6 +43,7 @@ WHOLE = {
     "WAL, a zombie trims": a_zombie_trims(),
     "order, three batches": ProduceOrderModel(batches=3, faults=2),
     "order, a new producer": ProduceOrderModel(batches=3, faults=1, first_sequence=0),
+    "order, batch tables": ProduceOrderModel(batches=2, faults=1, first_sequence=0, world=TableWorld),
     "order, two connections": ProduceOrderModel(batches=2, faults=2, connections=2, first_sequence=0),
     "switch, a return": SwitchOrderModel((3,), moves=2, known=1, cuts=0),
     "switch, a return without cuts": SwitchOrderModel((0, 3), moves=2, known=1, may_cut=False),

@@ -19,7 +19,7 @@ from raylog.partition.produce_order import CROSSING_S, PROVES_BY_RETRY_SINCE, Ap
 PARTITION = 0
 _ARRIVAL_S = 2 * CROSSING_S
 """The time from a response to any later request. The model does not rely on a fast network."""
-WRITTEN, REJECTED, UNKNOWN = "written", "rejected", "unknown"
+WRITTEN, REJECTED, UNKNOWN, UNSENT = "written", "rejected", "unknown", "unsent"
 
 
 @dataclass
@@ -45,14 +45,23 @@ class Channel:
     requests: int = 0
     chains: int = 0
 
+    def add(self, chain, turn):
+        self.wire.append(turn)
+
+    def unanswered(self):
+        """Return the batches that a lost connection leaves without a result, with their outcomes."""
+        return [(turn, UNKNOWN) for turn in self.wire]
+
 
 class World:
+    new_channel = Channel
+
     def __init__(self, batches, faults, connections, first_sequence):
         self.batches, self.faults, self.first_sequence = batches, faults, first_sequence
         self.to_send, self.in_flight, self.is_draining = list(range(batches)), 0, False
         self.delivered = []
         self.connections = [Connection() for _ in range(connections)]
-        self.channels = [Channel(), Channel()]
+        self.channels = [self.new_channel(), self.new_channel()]
         self.responses = []
         """The outcomes on their way to the gateway, which they reach in any order."""
         self.owner = 0
@@ -80,14 +89,29 @@ class World:
                 yield "serve", leader, False
                 if self.faults:
                     yield "serve", leader, True
-            if self.faults and (channel.wire or any(each[0] == leader for each in self.responses)):
+            if self.faults and (channel.unanswered() or any(each[0] == leader for each in self.responses)):
                 yield "disconnect", leader
         for place, (leader, _, outcome) in enumerate(self.responses):
             yield "settle", place, False
-            if (outcome == REJECTED and leader != self.owner) or (outcome == UNKNOWN and self.is_idempotent):
+            if (
+                outcome == UNSENT
+                or (outcome == REJECTED and leader != self.owner)
+                or (outcome == UNKNOWN and self.is_idempotent)
+            ):
                 yield "settle", place, True
         if self.faults and self.in_flight:
             yield ("move",)
+
+    def broken_rule(self):
+        if self.log != sorted(set(self.log)):
+            return "The log has each batch once, and in order"
+        if self.is_idempotent and self.log != list(range(len(self.log))):
+            return "No batch of an idempotent producer is skipped"
+        if not set(self.delivered) <= set(self.log):
+            return "A delivered batch is in the log"
+        if self.in_flight and not any(self.possible_steps()):
+            return "Every request gets a response"
+        return None
 
     def produce(self, number):
         # With several connections, the producer behaves as Java's: it has only one retry in flight.
@@ -118,7 +142,7 @@ class World:
             self._fail(turn, REJECTED)
         elif connection.order.send(turn, connection.chains[leader]):
             self.faults -= leader != self.owner
-            channel.wire.append(turn)
+            channel.add(turn.chain.number, turn)
 
     def time_out(self, number, place):
         self.faults -= 1
@@ -127,20 +151,25 @@ class World:
     def serve(self, leader, is_fault):
         channel = self.channels[leader]
         turn = channel.wire.pop(0)
-        self.faults -= is_fault
         channel.requests += 1
-        position = turn.chain.number, channel.requests, PARTITION
+        is_written = self._write(leader, turn.chain.number, turn, is_fault)
+        self.responses.append((leader, turn, WRITTEN if is_written else REJECTED))
+
+    def _write(self, leader, chain, turn, is_fault):
+        channel = self.channels[leader]
+        self.faults -= is_fault
+        position = chain, channel.requests, PARTITION
         may_append = leader == self.owner and not is_fault and not channel.order.follows_rejection(*position)
         is_written = may_append and self._append(channel, turn)
         if not is_written:
             channel.order.record_rejection(*position, ErrorCode.not_leader_or_follower)
-        self.responses.append((leader, turn, WRITTEN if is_written else REJECTED))
+        return is_written
 
     def disconnect(self, leader):
         self.faults -= 1
         self.responses = [(at, turn, UNKNOWN if at == leader else outcome) for at, turn, outcome in self.responses]
-        self.responses += [(leader, turn, UNKNOWN) for turn in self.channels[leader].wire]
-        self.channels[leader] = Channel()
+        self.responses += [(leader, turn, outcome) for turn, outcome in self.channels[leader].unanswered()]
+        self.channels[leader] = self.new_channel()
         for connection in self.connections:
             connection.chains.pop(leader, None)
 
@@ -158,7 +187,7 @@ class World:
             connection.order.complete(turn)
             connection.pending[turn.request] = batch, WRITTEN
         elif not (resends and connection.order.take_back(turn)):
-            self._fail(turn, outcome)
+            self._fail(turn, REJECTED if outcome == UNSENT else outcome)
 
     def respond(self, number):
         connection = self.connections[number]
@@ -200,9 +229,9 @@ class State:
 
 
 class ProduceOrderModel:
-    def __init__(self, *, batches, faults, connections=1, first_sequence=None):
+    def __init__(self, *, batches, faults, connections=1, first_sequence=None, world=World):
         """``first_sequence`` is None without idempotence, and positive for a producer whose state has expired."""
-        self.start = _state(World(batches, faults, connections, first_sequence))
+        self.start = _state(world(batches, faults, connections, first_sequence))
 
     def steps(self, state):
         for name, *arguments in pickle.loads(state.pickled).possible_steps():
@@ -215,19 +244,7 @@ class ProduceOrderModel:
 
 
 def _state(world):
-    return State(_value(world, {}), pickle.dumps(world), _broken_rule(world))
-
-
-def _broken_rule(world):
-    if world.log != sorted(set(world.log)):
-        return "The log has each batch once, and in order"
-    if world.is_idempotent and world.log != list(range(len(world.log))):
-        return "No batch of an idempotent producer is skipped"
-    if not set(world.delivered) <= set(world.log):
-        return "A delivered batch is in the log"
-    if world.in_flight and not any(world.possible_steps()):
-        return "Every request gets a response"
-    return None
+    return State(_value(world, {}), pickle.dumps(world), world.broken_rule())
 
 
 def _value(item, seen):

@@ -4,6 +4,9 @@ import pytest
 
 from raylog.partition import produce_order
 from raylog.partition.produce_order import AppendOrder, SendOrder
+from raylog.protocol.internal.writes import Row
+from tests.models import batch_tables
+from tests.models.batch_tables import TableChannel, TableWorld
 from tests.models.explore import explore
 from tests.models.produce_order import ProduceOrderModel
 
@@ -12,6 +15,7 @@ pytestmark = pytest.mark.long
 long = pytest.mark.long
 PLAIN = {"batches": 2, "faults": 1}
 NEW = {**PLAIN, "first_sequence": 0}
+TABLES = {**PLAIN, "world": TableWorld}
 
 
 @pytest.mark.parametrize(
@@ -19,6 +23,7 @@ NEW = {**PLAIN, "first_sequence": 0}
     [
         PLAIN,
         NEW,
+        pytest.param(TABLES, id="tables"),
         pytest.param({**PLAIN, "batches": 3}, marks=long),
         pytest.param({**PLAIN, "faults": 2}, marks=long),
         pytest.param({**NEW, "first_sequence": 5}, marks=long),
@@ -44,6 +49,8 @@ def test_a_client_with_a_single_connection_needs_no_proof_by_retry(monkeypatch, 
         (SendOrder, "_is_in_other_chain", False, PLAIN, "in order"),
         (SendOrder, "_overtakes_retry", False, PLAIN, "in order"),
         (AppendOrder, "follows_rejection", False, PLAIN, "in order"),
+        (AppendOrder, "follows_rejection", False, TABLES, "in order"),
+        (TableChannel, "has_left", False, TABLES, "each batch once"),
         (AppendOrder, "admit_unknown", True, {**NEW, "connections": 2}, "is skipped"),
         pytest.param(produce_order, "_is_after", False, {**NEW, "faults": 2}, "is skipped", marks=long),
     ],
@@ -51,3 +58,8 @@ def test_a_client_with_a_single_connection_needs_no_proof_by_retry(monkeypatch, 
 def test_each_guard_is_needed(monkeypatch, owner, guard, result, bounds, rule):
     monkeypatch.setattr(owner, guard, lambda *_: result)
     assert rule in explore(ProduceOrderModel(**bounds)).broken_rule
+
+
+def test_each_row_needs_its_own_chain(monkeypatch):
+    monkeypatch.setattr(batch_tables, "Row", lambda *batch, **request: Row(*batch, **request | {"chain": 1}))
+    assert "another client" in explore(ProduceOrderModel(**TABLES)).broken_rule
