@@ -5,6 +5,7 @@ import select
 import socket
 import time
 from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, ExitStack, closing, nullcontext
 from typing import Any, Self
 from uuid import UUID
 
@@ -108,6 +109,22 @@ class Client:
             response = mapped(response, self._without_strangers)
         return mapped(response, self._incoming)
 
+    def ask_at_once(
+        self,
+        api: Api,
+        requests: list[tuple[Message, int]],
+        while_sending: Callable[[], AbstractContextManager[None]] = nullcontext,
+    ) -> list[Message]:
+        """Send each request in its version on a connection of its own, and only then read the responses."""
+        with ExitStack() as stack:
+            asked = [(stack.enter_context(closing(self.with_own_connection())), *each) for each in requests]
+            for client, _, _ in asked:
+                client.ask(Api.METADATA, {"topics": []}, 1)  # the broker has then accepted the connection
+            with while_sending():
+                for client, request, version in asked:
+                    client._connected().sendall(encode(api, version, mapped(request, self._outgoing)))
+            return [mapped(decode(api, version, client._receive()), self._incoming) for client, _, version in asked]
+
     def send_and_close(self, api: Api, request: Message, version: int) -> None:
         """Send a request, and close the connection without reading the response."""
         self._connected().sendall(encode(api, version, mapped(request, self._outgoing)))
@@ -128,7 +145,10 @@ class Client:
         connection.sendall(frame)
         if self.half_closes:
             connection.shutdown(socket.SHUT_WR)
-        with connection.makefile("rb") as file:
+        return self._receive()
+
+    def _receive(self) -> bytes:
+        with self._connected().makefile("rb") as file:
             return file.read(int.from_bytes(file.read(4)))
 
     def _outgoing(self, field: str, value: Any) -> Any:

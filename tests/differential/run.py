@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from random import Random
 
 from tests.differential.closing import ClosingClients
+from tests.differential.crowd import Crowd
 from tests.differential.groups import Groups
 from tests.differential.logs import Logs
 from tests.differential.pair import Diverged, Pair
@@ -95,6 +96,7 @@ def _run_steps(pair: Pair) -> None:
         sessions.open: 0.5,
         sessions.close: 0.3,
         wide.produce: 4,
+        Crowd(pair, topics, producers).produce: 5,
         wide.list_offsets: 1,
         wide.commit: 1,
         closing.half_close: 4,

@@ -1,5 +1,7 @@
 """The Raylog cluster of one seed. Kafka is left undisturbed, so no client may notice what happens to this cluster."""
 
+import asyncio
+import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -48,6 +50,17 @@ class Subject:
         self.await_metadata()
         return name
 
+    @contextmanager
+    def paused(self) -> Iterator[None]:
+        """Block the cluster's event loop, so that one iteration finds all requests that are sent meanwhile."""
+        barrier = threading.Barrier(2, timeout=PATIENCE_S)
+        self._cluster.run(_running_loop()).call_soon_threadsafe(lambda: (barrier.wait(), barrier.wait()))
+        barrier.wait()
+        try:
+            yield
+        finally:
+            barrier.wait()
+
     def flush(self) -> None:
         for parts in self._leaders():
             self._cluster.run(parts.flush.flusher.flush(), PATIENCE_S)
@@ -85,6 +98,10 @@ class Subject:
 
     def _leaders(self) -> list[Any]:
         return [self._cluster.leader(leader_id)._parts for leader_id in self._cluster.leader_ids]
+
+
+async def _running_loop() -> asyncio.AbstractEventLoop:
+    return asyncio.get_running_loop()
 
 
 async def _maintain(parts: Any) -> None:

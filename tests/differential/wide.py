@@ -13,6 +13,31 @@ from tests.differential.topics import Topic, Topics
 _LATEST = -1
 
 
+def by_partition(response: Message) -> Message:
+    return {
+        f"{topic.get('name') or topic['topic_id']}.{result['index']}": result | {"log_start_offset": None}
+        for topic in response["responses"]
+        for result in topic["partition_responses"]
+    }
+
+
+def connect_leaders(pair: Pair, topics: Topics) -> None:
+    """Reconnect the gateway before a wide Produce request, because a retry would repeat every batch."""
+    for live in topics.live.values():
+        for partition in range(live.partitions):
+            end_offset(pair.raylog, live, partition)
+
+
+def record_appends(topics: Topics, request: Message, response: Message) -> None:
+    results = by_partition(response)
+    for topic in request["topic_data"]:
+        for sent in topic["partition_data"]:
+            index = sent["index"]
+            result = results.get(f"{topic['name']}.{index}") or results[f"{topic['topic_id']}.{index}"]
+            if result["error_code"] == "NONE":
+                topics.live[topic["name"]].appended(index, result["base_offset"], sent["records"])
+
+
 class WideRequests:
     def __init__(self, pair: Pair, topics: Topics, producers: Producers, groups: Groups) -> None:
         self._pair = pair
@@ -25,25 +50,10 @@ class WideRequests:
         def entry(topic: Topic, partition: int) -> Message:
             return {"index": partition, "records": self._producers.batch(topic)}
 
-        def view(response: Message) -> Message:
-            return {
-                f"{topic.get('name') or topic['topic_id']}.{result['index']}": result | {"log_start_offset": None}
-                for topic in response["responses"]
-                for result in topic["partition_responses"]
-            }
-
         topics = self._draw("partition_data", entry, may_repeat=False)
         request = {"acks": 2 if self._rng.random() < 0.05 else -1, "timeout": TIMEOUT_MS, "topic_data": topics}
-        for live in self._topics.live.values():  # reconnects the leaders, because a retry would repeat every batch
-            for partition in range(live.partitions):
-                end_offset(self._pair.raylog, live, partition)
-        results = view(self._pair.write(Api.PRODUCE, request, view=view))
-        for topic in topics:
-            for sent in topic["partition_data"]:
-                index = sent["index"]
-                result = results.get(f"{topic['name']}.{index}") or results[f"{topic['topic_id']}.{index}"]
-                if result["error_code"] == "NONE":
-                    self._topics.live[topic["name"]].appended(index, result["base_offset"], sent["records"])
+        connect_leaders(self._pair, self._topics)
+        record_appends(self._topics, request, self._pair.write(Api.PRODUCE, request, view=by_partition))
 
     def list_offsets(self) -> None:
         topics = self._draw("partitions", lambda _, partition: {"partition_index": partition, "timestamp": _LATEST})
