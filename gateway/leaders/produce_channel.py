@@ -32,7 +32,7 @@ _LINGERING_BYTES_MAX: Final = 12 << 10
 SHARED_BYTES_MAX: Final = 60 << 10
 """Requests share a table up to this size, so that it fits the leader's receive buffer."""
 _ROWS_MAX: Final = 128
-"""The leader cannot interrupt a table, and needs a few milliseconds for this many rows."""
+"""The leader decodes a whole table at once."""
 
 
 class Flight:

@@ -1,6 +1,5 @@
 """Follows the batch tables on one connection from a gateway to a leader."""
 
-from bisect import bisect_right
 from typing import Any
 
 from raylog.gateway.leaders.produce_channel import TABLE_GAP_S
@@ -15,22 +14,15 @@ class TableWatch:
     def __init__(self, trace: Trace, sender: str) -> None:
         self._trace = trace
         self._sender = sender
-        self._bounds: set[int] = set()
-        """The row numbers at which tables start and end."""
         self._traced: set[str] = set()
         self.has_requests = False
         """Whether the connection has carried Kafka's Produce requests."""
 
     def add(self, frame: bytes, channel: Any) -> None:
-        first, rows = decode_batches(frame)
-        self._bounds |= {first, first + len(rows)}
+        _, rows = decode_batches(frame)
         is_shared = len({row.chain for row in rows}) > 1
         has_lingered = TABLE_GAP_S / 10 < channel._left_s - channel._begun_s <= TABLE_GAP_S
         for event, has_happened in zip(TABLE_EVENTS, (is_shared, has_lingered, self.has_requests), strict=True):
             if has_happened and event not in self._traced:
                 self._traced.add(event)
                 self._trace.event(event, self._sender)
-
-    def table_of(self, row: int) -> int:
-        """Return a number that the rows of one table share. Consecutive compressed tables count as one."""
-        return bisect_right(sorted(self._bounds), row)

@@ -4,8 +4,8 @@ The check does not trust the roles' own accounting. It follows references from a
 collector does, and adds up the requests that it finds in any queue or closure. That is slow, so a process is measured
 only once it has received enough requests to be over its limit.
 
-The limits are soft: they take effect only after the request that exceeds them. So each connection may add one request
-or batch table, and so may each leader.
+The limits are soft: they take effect only after the request that exceeds them. So each connection may add one request,
+and so may each leader.
 """
 
 import asyncio
@@ -86,18 +86,12 @@ def _gateway_bytes(process: Process) -> int:
 
 
 def _leader_bytes(process: Process) -> int:
-    """Return the size of the batches that wait to be appended, except for one frame of each paused connection."""
-    frames: dict[Any, Counter[object]] = defaultdict(Counter)
+    """Return the size of the batches that wait to be appended, except for one request of each paused connection."""
+    held: dict[Any, Counter[int]] = defaultdict(Counter)
     for each in _reachable(process):
         if type(each) is BatchCall:
-            frames[each.connection][_frame_of(each)] += each.size_bytes
-    return sum(own.total() - (0 if connection.is_reading else max(own.values())) for connection, own in frames.items())
-
-
-def _frame_of(call: Any) -> tuple[str, int]:
-    if call._report == call.connection._add_result:
-        return "table", call.connection._transport.peer.tables.table_of(call._number)
-    return "request", call.request
+            held[each.connection][each.request] += each.size_bytes
+    return sum(own.total() - (0 if connection.is_reading else max(own.values())) for connection, own in held.items())
 
 
 def _reachable(process: Process) -> Iterator[Any]:

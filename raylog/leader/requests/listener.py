@@ -49,7 +49,7 @@ from raylog.protocol.internal.connection import (
     has_error,
 )
 from raylog.protocol.internal.requests import read_leader_request
-from raylog.protocol.internal.writes import ResultTable, decode_batches, is_batch_table
+from raylog.protocol.internal.writes import ResultTable, Row, decode_batches, is_batch_table
 from raylog.protocol.node_listener import NodeListener, OtherNodes
 from raylog.protocol.produce_results import BatchResult, failure
 from raylog.protocol.relay.connection import RelayingProtocol
@@ -88,6 +88,9 @@ class LeaderConnection(RelayingProtocol):
         self._is_replaced = False
         """Whether the gateway has given up on this connection, and opened another."""
         self.order = AppendOrder()
+        self._rows: list[Row] = []
+        """The rest of an interrupted table, in reverse order."""
+        self._row_number = 0
         self._results: ResultTable | None = None
         """The results of this event loop iteration."""
         self._shared: SharedFrames | None = None
@@ -109,6 +112,7 @@ class LeaderConnection(RelayingProtocol):
 
     def connection_closed(self, error: Exception | None) -> None:
         self._listener.connections.pop(self, None)
+        self._rows.clear()
         self._shared = None  # release the shared memory, since the gateway may have died
         if not self.closed.done():
             self.closed.set_result(None)
@@ -176,12 +180,33 @@ class LeaderConnection(RelayingProtocol):
             self._hang_up("a connection sent a malformed request", error)
             return
         self._metrics.request(PRODUCE, len(frame), sum([row.starts_request for row in rows]))
-        report = self._add_result
-        for row in rows:
-            self._requests += row.starts_request
-            if not self.is_closed:
+        assert not self._rows, "a frame has overtaken the rest of a table"
+        rows.reverse()
+        self._rows, self._row_number = rows, number
+        self._serve_rows()
+
+    def _serve_rows(self) -> None:
+        """Serve a table's rows as if each were a frame: until the turn is over, or reading is paused."""
+        rows, turns, report = self._rows, self._turns, self._add_result
+        assert turns is not None
+        was_cutting, self._is_cutting = self._is_cutting, True
+        try:
+            while rows and self._may_deliver():
+                row, number = rows.pop(), self._row_number
+                self._row_number += 1
+                self._requests += row.starts_request
                 self._serve_batch(BatchCall(self, row, self._requests, number, report))
-            number += 1
+                turns.end_frame()
+        finally:
+            self._is_cutting = was_cutting
+
+    def _deliver_frames(self) -> None:
+        if self._rows and self._is_replaced:
+            self.abort()
+        elif self._rows and self._turns is not None:
+            self._turns.begin_frame()
+            self._serve_rows()
+        super()._deliver_frames()
 
     def _serve_batch(self, call: BatchCall) -> None:
         code = None
