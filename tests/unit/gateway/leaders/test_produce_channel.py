@@ -117,3 +117,10 @@ async def test_a_row_that_became_late_during_a_suspension_is_not_sent(wire, has_
     wire.add(2).has_left, wire.now_s = has_left, 10
     wire.respond(0)
     assert await wire.tables() == ([] if has_left else [[2]])
+
+
+async def test_a_second_result_for_a_row_is_ignored(wire):
+    wire.respond(0)
+    wire.respond(0)
+    await everybody_runs()
+    assert wire.first.outcome is BatchResult
