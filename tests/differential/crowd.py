@@ -1,6 +1,6 @@
 """A step in which several connections produce at once, so that their batches share the tables to Raylog's leaders.
 
-Each partition gets one batch, so the order of arrival does not decide any result.
+Each partition gets at most one valid batch, so the order of arrival does not decide any result.
 """
 
 from dataclasses import replace
@@ -43,16 +43,18 @@ class Crowd:
         places = [self._topics.place() for _ in range(_BATCHES_MAX)]
         requests: list[dict[str, Message]] = [{} for _ in range(_CONNECTIONS)]
         for topic, index in {(topic.name, index): (topic, index) for topic, index in places}.values():
-            listed = self._rng.choice(requests).setdefault(topic.name, topic.key | {"partition_data": []})
-            listed["partition_data"].append({"index": index, "records": self._batch(topic, index)})
+            batches = self._batches(topic, index)
+            for own, batch in zip(self._rng.sample(requests, len(batches)), batches, strict=True):
+                listed = own.setdefault(topic.name, topic.key | {"partition_data": []})
+                listed["partition_data"].append({"index": index, "records": batch})
         return [{"acks": -1, "timeout": TIMEOUT_MS, "topic_data": list(own.values())} for own in requests if own]
 
-    def _batch(self, topic: Topic, index: int) -> Batch:
-        """Draw a plain batch, or one from a producer's earlier epoch, which only the leader can reject."""
-        batch, current = self._producers.batch(topic), self._topics.current(topic)
-        if self._rng.random() < 0.3 and (stale := self._fenced_producer(current, index)):
-            return replace(batch, producer_id=stale, epoch=0, sequence=0)
-        return batch
+    def _batches(self, topic: Topic, index: int) -> list[Batch]:
+        """Draw a plain batch, and often one from a producer's earlier epoch, which only the leader can reject."""
+        batches = [self._producers.batch(topic)]
+        if self._rng.random() < 0.5 and (stale := self._fenced_producer(self._topics.current(topic), index)):
+            batches.append(replace(self._producers.batch(topic), producer_id=stale, epoch=0, sequence=0))
+        return batches
 
     def _fenced_producer(self, topic: Topic, index: int) -> int | None:
         """Return the id of a new producer that has written to the partition with epoch 1."""
