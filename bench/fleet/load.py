@@ -39,8 +39,9 @@ _SETTLE_S: Final = 1.2
 _FIRST_RATE_HZ: Final = 500.0
 _SEARCH_STEPS_MAX: Final = 6
 _SEARCH_TOLERANCE: Final = 0.05
-_KEPT_UP: Final = 0.85
-"""The share of a rate that the clients must reach, which allows for their random arrivals."""
+_STEP_FACTOR_MAX: Final = 1.6
+_MACHINE_USE_MAX: Final = 0.9
+"""On a busier machine, a higher rate would only overload a server that cannot get more CPU time."""
 
 
 class Fleet:
@@ -133,16 +134,12 @@ class Fleet:
         }
 
     async def find_rate(self) -> None:
-        """Adjust ``rate_hz`` until Raylog has the autoscaler's target utilisation, or the clients fall behind."""
+        """Adjust ``rate_hz`` until Raylog has the autoscaler's target utilisation, or the machine is nearly full."""
         async with self._heartbeats(), self._commits(), self._consuming(), self._writing(lambda: self.rate_hz):
             for _ in range(_SEARCH_STEPS_MAX):
                 await asyncio.sleep(FETCH_WAIT_S)
-                before = self._sent
                 meter = await self._watch(self.seconds / 2)
-                share, reached_hz = share_of_target(meter.cores), (self._sent - before) / meter.seconds
-                if reached_hz < _KEPT_UP * self.rate_hz:
-                    self.rate_hz = min(reached_hz, next_rate(reached_hz, share))
-                    return
+                share = max(share_of_target(meter.cores), meter.machine_use / _MACHINE_USE_MAX)
                 self.rate_hz = next_rate(self.rate_hz, share)
                 if abs(share - 1) < _SEARCH_TOLERANCE:
                     return
@@ -158,7 +155,7 @@ class Fleet:
                 sent, fetches = self._sent - before, self._fetches
         return {
             **meter.figures(STEADY, sent, self.idle_cores),
-            **meter.utilisation(STEADY),
+            **meter.utilisation("at the target load"),
             f"{STEADY}: fetches": fetches / sent,
             **meter.costs(f"{STEADY} less idle groups", sent, groups.cores),
             **({TARGET_RATE: self.rate_hz} if isinstance(self.server, Raylog) else {}),
@@ -265,7 +262,7 @@ def next_rate(rate_hz: float, share: float) -> float:
 
     Utilisation grows more slowly than the rate, because the groups' work is fixed and busy processes batch theirs.
     """
-    return rate_hz * min(2.0, max(0.5, float(share**-1.5)))
+    return rate_hz * min(_STEP_FACTOR_MAX, max(1 / _STEP_FACTOR_MAX, float(share**-1.5)))
 
 
 @asynccontextmanager

@@ -4,6 +4,8 @@ import time
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+import psutil
+
 from bench.fleet.servers import GATEWAY, LEADER_PROCESSES, LEADERS, Server
 from raylog.lab.outcome import percentile
 from raylog.model.capacity import GATEWAY_FIXED_CORES, Capacity
@@ -25,6 +27,8 @@ class Meter:
 
     cores: Cores
     client_cores: float
+    machine_use: float
+    """The busy share of all the machine's CPUs."""
     seconds: float
 
     def __init__(self, server: Server) -> None:
@@ -33,12 +37,14 @@ class Meter:
     def __enter__(self) -> "Meter":
         self._before = self._server.role_seconds()
         self._begun, self._client_s = time.monotonic(), time.process_time()
+        self._idle_s = _idle_s()
         return self
 
     def __exit__(self, *_: object) -> None:
         after, self.seconds = self._server.role_seconds(), time.monotonic() - self._begun
         self.cores = {role: (after[role] - used_s) / self.seconds for role, used_s in self._before.items()}
         self.client_cores = (time.process_time() - self._client_s) / self.seconds
+        self.machine_use = 1 - (_idle_s() - self._idle_s) / self.seconds / psutil.cpu_count()
 
     def costs(self, name: str, count: float, baseline: Cores) -> Figures:
         """Return the server's CPU time above the baseline for each of ``count`` operations, in all and by role."""
@@ -55,11 +61,12 @@ class Meter:
             f"{name}: rate, per s": count / self.seconds,
         }
 
-    def utilisation(self, name: str) -> Figures:
-        """Return how close Raylog was to the autoscaler's target. Kafka has no such figure."""
-        if GATEWAY not in self.cores:
-            return {}
-        return {f"{name}: utilisation, % of target": 100 * share_of_target(self.cores)}
+    def utilisation(self, when: str) -> Figures:
+        """Return how busy the machine was, and how close Raylog was to the autoscaler's target."""
+        figures = {f"machine busy {when}, %": 100 * self.machine_use}
+        if GATEWAY in self.cores:
+            figures[f"utilisation {when}, % of target"] = 100 * share_of_target(self.cores)
+        return figures
 
 
 def share_of_target(cores: Cores) -> float:
@@ -70,3 +77,8 @@ def share_of_target(cores: Cores) -> float:
 def latencies(name: str, values_s: Sequence[float]) -> Figures:
     ordered = sorted(values_s)
     return {f"{name}: p{rank}, ms": 1000 * percentile(ordered, rank / 100) for rank in (50, 99)}
+
+
+def _idle_s() -> float:
+    times = psutil.cpu_times()
+    return float(times.idle + times.iowait)

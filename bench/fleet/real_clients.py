@@ -54,7 +54,7 @@ def confirm(fleet: Fleet, producers_per_topic: int) -> Figures:
     delays_s = [arrived - due for group in groups for due, arrived in group.times if due >= begun]
     return {
         **meter.figures(REAL, count, fleet.idle_cores),
-        **meter.utilisation(REAL),
+        **meter.utilisation("with real clients"),
         **latencies("end to end with real clients", delays_s),
     }
 

@@ -39,10 +39,9 @@ class Raylog(SecuredServer):
     options: tuple[str, ...] = ("--console=", "--gateways=1", f"--leaders={LEADER_PROCESSES}", "--spares=0")
 
     def command(self) -> Sequence[str]:
-        return [*_in_tree(self.tree, is_compiled=self.is_compiled), *super().command()]
-
-    def stop(self) -> None:
-        self.kill()
+        config = self.folder / "raylog.toml"
+        config.write_text('[broker]\n"auto.leader.rebalance.enable" = false\n')  # a move would disturb a measurement
+        return [*_in_tree(self.tree, is_compiled=self.is_compiled), *super().command(), f"--config={config}"]
 
     def role_seconds(self) -> dict[str, float]:
         """Return each role's cumulative CPU time. Ray, the controller and compaction jobs are left out."""

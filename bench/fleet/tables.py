@@ -14,6 +14,7 @@ _REQUESTS: Final = (load.PRODUCE, load.WIDE, load.DELIVERY, load.IDLE, load.COMM
 _SUMMARY: Final = (
     *(f"{name}, µs" for name in (*_REQUESTS, load.LIGHT, load.STEADY, REAL)),
     load.TARGET_RATE,
+    "utilisation at the target load, % of target",
     *(f"{load.TARGET_LATENCY}: p{rank}, ms" for rank in (50, 99)),
 )
 
