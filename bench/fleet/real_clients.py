@@ -127,7 +127,8 @@ class _Writers:
         """Assert that no duplicate follows the last records that the groups read."""
         admin = self._fleet.server.admin()
         partitions = [TopicPartition(topic.name, index) for topic in self.sent for index in range(PARTITIONS)]
-        ends = admin.list_offsets(dict.fromkeys(partitions, OffsetSpec.latest()))
+        latest: OffsetSpec = OffsetSpec.latest()  # type: ignore[no-untyped-call]
+        ends = admin.list_offsets(dict.fromkeys(partitions, latest))
         stored = sum(end.result(_TIMEOUT_S).offset for end in ends.values())
         written = sum(sum(topic.ends) + streams.total() for topic, streams in self.sent.items())
         assert stored == written, f"The topics hold {stored} records instead of {written}."
