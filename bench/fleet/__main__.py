@@ -150,12 +150,15 @@ class _Run:
                     self._step(column, measure(self._fleets[column]))
 
     def confirm(self, producers_per_topic: int) -> None:
+        """Run the real clients, which are slow to start and stop, against the first version only."""
         for clients in self._fleets.values():
             clients.close()
         self._runner.run(self._measure_idle_servers())
+        subject = next(iter(self._fleets)).version
         for column, clients in self._fleets.items():
-            with _failures_of(column):
-                self._note(column, confirm(clients, producers_per_topic))
+            if column.version == subject:
+                with _failures_of(column):
+                    self._note(column, confirm(clients, producers_per_topic))
 
     async def _measure_idle_servers(self) -> None:
         await asyncio.gather(*map(Fleet.measure_idle_server, self._fleets.values()))
