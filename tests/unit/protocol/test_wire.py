@@ -31,6 +31,7 @@ from raylog.protocol.messages import make
 from raylog.protocol.schemas import OWN
 from raylog.protocol.values import i16, i32, ms, ms64, records, timestamp, to_ms, to_timestamp_ms, topic_name
 from raylog.protocol.wire import (
+    RequestHead,
     api_name,
     decode_request,
     decode_response,
@@ -363,7 +364,7 @@ def test_a_response_for_100_000_partitions_can_be_decoded() -> None:
 
 def test_the_header_of_an_unknown_api_or_version_is_still_decoded() -> None:
     frame = struct.pack(">hhih", 999, 99, 5, 3) + b"abc" + b"rest"
-    assert request_head(frame) == (999, 99, 5, "abc", 13)
+    assert request_head(frame) == RequestHead(999, 99, 5, "abc", 13)
     with pytest.raises(InvalidError, match="API 999 has no version 99"):
         decode_request(frame)
     with pytest.raises(InvalidError, match="Metadata has no version 99"):

@@ -25,7 +25,7 @@ class Gateway:
     """Broker 1, with one producer."""
 
     def __init__(self, software, leader_id, window_s=600.0, **sections):
-        self.now_s, self.sender, self.controller = 0.0, Mock(), AsyncMock()
+        self.now_s, self.sender, self.controller = 0.0, Mock(last_request=1), AsyncMock()
         clock = SimpleNamespace(monotonic=lambda: self.now_s, wall_ms=lambda: 0, sleep=lambda _: asyncio.sleep(0))
         self.routes = RouteFollower(Mock(), clock, Mock(), Mock(), own_node="n1")
         self.route(leader_id, **sections)
