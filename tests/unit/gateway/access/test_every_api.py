@@ -162,7 +162,7 @@ async def test_no_batch_overtakes_one_whose_topic_id_was_unknown(world, monkeypa
 
     async def respond_after_the_third(head, _):
         await world.until(lambda: len(seen) == 3)
-        return sample(response_schema(head.api_key, head.api_version))
+        return sample(response_schema(head.api_key, head.api_version), OTHERS)
 
     after_authorization(monkeypatch, catch_up_after_the_second)
     world.leaders[1].script = respond_after_the_third

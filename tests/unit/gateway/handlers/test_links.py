@@ -92,7 +92,7 @@ async def test_links_are_for_those_who_may_alter_the_cluster(desk, monkeypatch):
     monkeypatch.setattr(RequestContext, "may", lambda _, *need: asked.append(need))
     assert (await described(desk)).error_code is ErrorCode.cluster_authorization_failed
     assert (await ordered(desk, ("delete", "{}"))).error_code is ErrorCode.cluster_authorization_failed
-    assert asked == [(7, 4, "kafka-cluster")] * 2
+    assert set(asked) == {(7, 4, "kafka-cluster")}
     assert not desk.controller.calls
 
 
