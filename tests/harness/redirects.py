@@ -109,13 +109,13 @@ class Site:
                 assert_eventually(lambda topic=topic, size=size: len(self._log(topic)) >= size, f"{topic} is whole", 30)
             self._compare(topic, reports)
 
-    def note_batch(self, check_batch, redirector, sender, name, batch, **options):
+    def note_batch(self, check_batch, redirector, sender, name, batch, header):
         node = int(redirector._shared.own.node_id.removeprefix("node-"))
         self.writers[name][batch.index] = node, redirector
         if self.stray_delay_s and redirector._shared.placement.other_broker(name, batch.index, None):
             batch.awaits_codec = True
             asyncio.get_running_loop().call_later(self.stray_delay_s, _resume, sender, batch)
-        return check_batch(redirector, sender, name, batch, **options)
+        return check_batch(redirector, sender, name, batch, header)
 
     def _has_offsets(self, reports):
         return reports[0][2] != "-1"
@@ -164,9 +164,7 @@ def three_nodes(folder, wal, **options):
         cluster = stack.enter_context(running(folder, store_url="memory://", broker_configs=configs, **options))
         site = Site(cluster, balancer, stack, saturated_s)
         check_batch = Redirector.check_batch
-        with patch.object(
-            Redirector, "check_batch", lambda *args, **named: site.note_batch(check_batch, *args, **named)
-        ):
+        with patch.object(Redirector, "check_batch", lambda *args: site.note_batch(check_batch, *args)):
             yield site
 
 

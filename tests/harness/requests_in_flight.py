@@ -8,5 +8,5 @@ def requests_received(gateway):
 async def batches_in_gateway(gateway):
     """Return the numbers of batches that wait in the gateway, and that are in flight to leaders."""
     senders = [one._sender for one in gateway._server._connections if one._sender is not None]
-    sent = sum(len(request.batches) for sender in senders for request in sender._in_flight.values())
+    sent = sum(len(sender._order.sent()) for sender in senders)
     return sum(len(sender._order.unsent()) for sender in senders), sent

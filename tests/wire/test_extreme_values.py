@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
+from kio.schema.errors import ErrorCode
 
 from raylog.cli.main import run
 from raylog.client.cluster import Cluster
@@ -14,6 +15,7 @@ from raylog.model.errors import InvalidError
 from raylog.model.security import ListenerSecurity
 from raylog.model.settings.broker_config_keys import BROKER_CONFIGS
 from raylog.model.settings.topic_config import TOPIC_CONFIGS
+from raylog.protocol.batch_sample import BatchSample
 from raylog.protocol.messages import request_of
 from raylog.protocol.records import Record, encode_batch
 from raylog.protocol.schema import shapes
@@ -124,11 +126,14 @@ def test_the_highest_possible_timestamp_is_read_and_found(shared_cluster, new_to
         assert look_up(shared_cluster, topic, time_ms) == (times.index(max(times)), max(times))
 
 
-def test_a_stored_timestamp_that_overflows_wraps_around_and_then_expires(shared_cluster, new_topic):
-    """A gateway checks only the first two records of a batch whose header is plausible."""
+def test_a_stored_timestamp_that_overflows_wraps_around_and_then_expires(shared_cluster, new_topic, monkeypatch):
+    """A gateway rejects such a batch, but only if it is in the sample whose records are validated."""
     topic, recent_ms = new_topic(retention_ms="60000"), shared_cluster.clock.wall_ms() - 100_000
     times = recent_ms - 1, recent_ms - 1, -LONG_MAX, recent_ms
-    assert not send(shared_cluster, topic, encode_batch([Record(value=b"v", timestamp_ms=each) for each in times]))
+    batch = encode_batch([Record(value=b"v", timestamp_ms=each) for each in times])
+    assert send(shared_cluster, topic, batch) is ErrorCode.invalid_record
+    monkeypatch.setattr(BatchSample, "selects", lambda *_, **__: False)
+    assert not send(shared_cluster, topic, batch)
     assert look_up(shared_cluster, topic, -3) == look_up(shared_cluster, topic, recent_ms) == (3, recent_ms)
     maintain(shared_cluster, topic)
     assert look_up(shared_cluster, topic, -2) == (4, -1)

@@ -27,6 +27,8 @@ _RECOVERY_S_MAX = 30.0
 _FAULTS = (*FileFault, FileFault.STALE, FileFault.DAMAGED, FileFault.SLOW)
 """Those that leave the files in use are more likely."""
 
+_Bytes = Counter[tuple[Process, str]]
+
 
 @contextmanager
 def scaled_to(shape: Shape) -> Iterator[None]:
@@ -74,10 +76,12 @@ async def expect_relay(cluster: SimCluster, world: World, client: Client) -> Non
         async with asyncio.timeout(_RECOVERY_S_MAX):
             await kafka.ensure_topic(client, _PROBED.topic, 1, {"raylog.wal": wal, **_PROBED_CONFIG})
             while True:
+                last = _relayed_bytes(cluster)
                 for node in cluster.shape.nodes:
                     with suppress(Gone, OSError):
                         await _probe(cluster, world, client, node)
-                if not (lacks := list(_lacks(cluster, wal, _relayed_bytes(cluster) - before))):
+                now = _relayed_bytes(cluster)
+                if not (lacks := list(_lacks(cluster, now - before, now - last))):
                     break
                 await asyncio.sleep(1.0)
     except TimeoutError:
@@ -94,16 +98,18 @@ async def _probe(cluster: SimCluster, world: World, client: Client, node: str) -
             await kafka.fetch(client, {_PROBED: offset}, connection=connection)
 
 
-def _relayed_bytes(cluster: SimCluster) -> Counter[tuple[Process, str]]:
-    found: Counter[tuple[Process, str]] = Counter()
+def _relayed_bytes(cluster: SimCluster) -> _Bytes:
+    found: _Bytes = Counter()
     for process in filter(_is_running, cluster.gateways):
         relay = process.role._relay
         found[process, "requests"] = relay.sent_bytes[Way.RING]
         found[process, "responses"] = relay.received_bytes[Way.RING] + relay.received_bytes[Way.WAL]
+        found[process, "responses over the socket"] = relay.received_bytes[Way.SOCKET]
     return found
 
 
-def _lacks(cluster: SimCluster, wal: str, relayed: Counter[tuple[Process, str]]) -> Iterator[str]:
+def _lacks(cluster: SimCluster, relayed: _Bytes, last_round: _Bytes) -> Iterator[str]:
+    """Responses need not use the files if they avoid the socket too, because flushed records come from the bucket."""
     gateways, zone_of = list(filter(_is_running, cluster.gateways)), cluster.shape.zone_of
     leaders = list(filter(_is_running, cluster.leaders.values()))
     for process in gateways + leaders:
@@ -112,8 +118,9 @@ def _lacks(cluster: SimCluster, wal: str, relayed: Counter[tuple[Process, str]])
             yield f"{process.name} has no usable ring"
     homes = {zone_of(process.node) for process in leaders if _leads_probed(process)}
     used = {(zone_of(process.node), what) for process, what in relayed}
+    fell_back = {zone_of(process.node) for process, what in last_round if what == "responses over the socket"}
     for zone in (zone_of(process.node) for process in gateways):
-        for what in ("requests",) if wal == "object" else ("requests", "responses"):  # consumers read the bucket
+        for what in ("requests", "responses") if zone in fell_back else ("requests",):
             if zone not in homes and (zone, what) not in used:
                 yield f"the {what} of {zone} still go over the socket"
 
