@@ -4,7 +4,7 @@ import math
 from dataclasses import replace
 from typing import Final, NamedTuple
 
-from raylog.costs.sizing import TLS_ALLOWANCE
+from raylog.costs.measured import TLS_ALLOWANCE
 from raylog.lab.experiment import Kind
 from raylog.lab.model.scenario import Event, Load, Scenario, Shaped, Topic
 from raylog.lab.shapes import Diurnal, Shape, Spike, Steady

@@ -2,7 +2,7 @@
 
 Those of gateways, leaders and nodes are from cpu.csv, and range from its lowest to its highest round. A file WAL's are
 from cpu-relay.csv, and range over its loads. The others are from compaction-cpu.csv and traffic.csv, and range over the
-middle half of their cases. Those of consumers and commits are from the fleet benchmark, and have no range.
+middle half of their cases. Those of small batches, consumers and commits are from fleet-details.csv, and have no range.
 """
 
 from dataclasses import dataclass, replace
@@ -13,6 +13,11 @@ FANOUT: Final = 2
 """The number of consumer groups in the benchmarks."""
 TAIL_READS: Final = 2
 """How often the leaders of a file WAL sent each byte to consumers in the benchmarks."""
+TLS_ALLOWANCE: Final = 1.25
+"""A multiplier for the CPU time that was measured without TLS. It is an assumption."""
+FITTED_BYTES_MIN: Final = 10 << 10
+"""The smallest batches to which the times per batch were fitted."""
+SMALL_BATCH_BYTES: Final = 1 << 10
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,9 +28,17 @@ class CpuCost:
     """Per busy process, whatever its throughput. Most of it is for the objects of each flush interval."""
     batch_ms: float
     gb_s: float
+    small_batch_ms: float | None = None
+    """The whole time for a batch of ``SMALL_BATCH_BYTES``. Such batches are frequent, and share more of their work."""
 
     def variable_cores(self, bytes_s: float, batch_bytes: float) -> float:
-        return bytes_s * (self.gb_s / 1e9 + self.batch_ms / 1000 / batch_bytes)
+        return bytes_s / batch_bytes * self._batch_s(batch_bytes)
+
+    def _batch_s(self, size_bytes: float) -> float:
+        if size_bytes >= FITTED_BYTES_MIN or self.small_batch_ms is None:
+            return size_bytes * self.gb_s / 1e9 + self.batch_ms / 1000
+        share = max(0.0, size_bytes - SMALL_BATCH_BYTES) / (FITTED_BYTES_MIN - SMALL_BATCH_BYTES)
+        return share * self._batch_s(FITTED_BYTES_MIN) + (1 - share) * self.small_batch_ms / 1000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -70,27 +83,33 @@ class Coefficients:
 
     def roles(self, wal_kind: str) -> RoleCosts:
         """A zones WAL has not been measured. It counts as a file WAL, because its records take the same way."""
+        small = SMALL_OBJECT_BATCH if wal_kind == "object" else SMALL_FILE_BATCH
+        gateway = replace(self.gateway, small_batch_ms=small.gateway_us / 1000 / TLS_ALLOWANCE)
+        leader = replace(self.leader, small_batch_ms=small.leader_us / 1000 / TLS_ALLOWANCE)
         if wal_kind == "object":
-            return RoleCosts(gateway=self.gateway, leader=self.leader)
+            return RoleCosts(gateway=gateway, leader=leader)
         return RoleCosts(
-            gateway=replace(self.gateway, batch_ms=self.file.gateway_ms),
-            leader=replace(self.leader, batch_ms=self.file.leader_ms),
+            gateway=replace(gateway, batch_ms=self.file.gateway_ms),
+            leader=replace(leader, batch_ms=self.file.leader_ms),
             serves_tail=True,
         )
 
 
 class ClientCost(NamedTuple):
-    """CPU time that a consumer causes apart from its records. Unlike the other coefficients, it includes TLS."""
+    """CPU time in the fleet benchmark. Unlike the other coefficients, it includes TLS."""
 
     gateway_us: float
     leader_us: float
 
 
-IDLE_CONSUMER: Final = ClientCost(gateway_us=1106, leader_us=700)
+SMALL_OBJECT_BATCH: Final = ClientCost(gateway_us=333, leader_us=141)
+SMALL_FILE_BATCH: Final = ClientCost(gateway_us=890, leader_us=562)
+"""A batch at the autoscaler's target load, with the fetches, heartbeats and commits of two groups."""
+IDLE_CONSUMER: Final = ClientCost(gateway_us=575, leader_us=127)
 """One second of a consumer without records: two fetches, and a third of a heartbeat."""
 IDLE_CONSUMER_LEADERS: Final = 2
 """The number of leader processes that had this consumer's partitions."""
-COMMIT: Final = ClientCost(gateway_us=462, leader_us=760)
+COMMIT: Final = ClientCost(gateway_us=172, leader_us=248)
 """One OffsetCommit of six partitions."""
 
 MEDIAN: Final = Coefficients(

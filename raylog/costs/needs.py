@@ -13,9 +13,9 @@ from raylog.costs import peers
 from raylog.costs.bill import MONTH_S, ROOT_VOLUME_GIB, Bill, ColdNeed, Load, Need, bill
 from raylog.costs.cold import ColdRule, cold_assumptions, cold_class, cold_need, retained_objects_hz
 from raylog.costs.file_systems import FileUse, provision
-from raylog.costs.measured import CPU, HIGH, LOW, MEDIAN, Coefficients
+from raylog.costs.measured import CPU, HIGH, LOW, MEDIAN, TLS_ALLOWANCE, Coefficients
 from raylog.costs.prices import Fee, Machine, Region
-from raylog.costs.sizing import ARM_ALLOWANCE, NODES_MAX, TLS_ALLOWANCE, Processes, smallest_layout, utilisation
+from raylog.costs.sizing import ARM_ALLOWANCE, NODES_MAX, Processes, smallest_layout, utilisation
 from raylog.costs.traffic import Layout, Traffic, Workload, traffic
 from raylog.model.errors import InvalidError
 from raylog.model.limits import KIB, MIB

@@ -10,7 +10,7 @@ from bisect import bisect_left
 from dataclasses import dataclass, replace
 from typing import Final
 
-from raylog.costs.measured import COMMIT, FANOUT, IDLE_CONSUMER, IDLE_CONSUMER_LEADERS, Coefficients
+from raylog.costs.measured import COMMIT, FANOUT, IDLE_CONSUMER, IDLE_CONSUMER_LEADERS, TLS_ALLOWANCE, Coefficients
 from raylog.costs.prices import Machine, Region
 from raylog.costs.traffic import Layout, Traffic, Workload, traffic
 from raylog.model.capacity import BUSY_MAX, Capacity
@@ -22,9 +22,8 @@ from raylog.storage.wals.wal_class import WalClass
 NODES_MAX: Final = 3000
 FETCHES_HZ_MAX: Final = 8
 """How often one group's fetches find records in a busy partition."""
-TLS_ALLOWANCE: Final = 1.25
 ARM_ALLOWANCE: Final = 1.25
-"""Multipliers for the measured CPU time. Both are assumptions: the benchmark uses neither TLS nor an Arm machine."""
+"""A multiplier for the measured CPU time. It is an assumption, because no benchmark has used an Arm machine."""
 
 _GIB: Final = 1 << 30
 

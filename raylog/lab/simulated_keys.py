@@ -3,7 +3,7 @@
 from dataclasses import fields
 from typing import Any, Final
 
-from raylog.costs.sizing import TLS_ALLOWANCE
+from raylog.costs.measured import TLS_ALLOWANCE
 from raylog.lab.experiment import Assumptions, Clients, Cloud, LocalCluster, RunningCluster, TracedLoad
 from raylog.lab.traces.trace import TraceOptions
 from raylog.lab.yaml_table import Table

@@ -4,7 +4,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from raylog.costs.measured import MEDIAN
+from raylog.costs.measured import SMALL_OBJECT_BATCH
 from raylog.doctor.facts import ClusterFacts
 from raylog.doctor.findings import Finding, Severity, checks, count, quoted, size, some
 from raylog.doctor.producer_advice import LINGER_S, batch_settings, library_of
@@ -12,8 +12,8 @@ from raylog.model.small_batches import SMALL_BYTES, SmallBatches, summarise
 
 _BATCHES_HZ_MIN: Final = 500
 """Fewer small batches in the whole cluster take only a fraction of a CPU, so merging them would save no node."""
-_BATCH_S: Final = (MEDIAN.gateway.batch_ms + MEDIAN.leader.batch_ms) / 1000
-"""An object WAL's CPU time serves for all classes. A file WAL's was measured at rates too low for this check."""
+_BATCH_S: Final = sum(SMALL_OBJECT_BATCH) / 1e6
+"""An object WAL's CPU time serves for all classes. It is the lowest."""
 _NAMED_MAX: Final = 5
 
 

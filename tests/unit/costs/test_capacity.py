@@ -9,10 +9,9 @@ import yaml
 
 from raylog.controller.scaling.sizer import ClusterView, Demand, Kind, NodeView, SizeGoals, need_of
 from raylog.costs.bill import Load
-from raylog.costs.measured import MEDIAN
+from raylog.costs.measured import MEDIAN, TLS_ALLOWANCE
 from raylog.costs.needs import Setup, cheapest
 from raylog.costs.prices import load
-from raylog.costs.sizing import TLS_ALLOWANCE
 from raylog.model.capacity import GATEWAY_FIXED_CORES
 from raylog.model.limits import KIB, MIB, Limits
 from raylog.model.load import weight
