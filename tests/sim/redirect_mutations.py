@@ -68,7 +68,7 @@ def a_redirect_closes_only_a_quiet_connection() -> Iterator[None]:
         yield
 
 
-@_fails_nothing
+@_guard(anomaly="^failed by a redirect:", directed="narrow_redirects")
 def a_cut_waits_until_the_producer_has_stopped() -> Iterator[None]:
     with patch.object(QuietClose, "_has_stopped", lambda *_: True):
         yield

@@ -10,6 +10,9 @@ from tests.sim.shape import Shape, limits
 
 _SHAPE = Shape(has_nodes=True, wal_classes=("object",), limits=limits(checkpoint_slots=40, trim_grace_s=60.0))
 REDIRECTS_SHAPE = replace(_SHAPE, broker_configs=_SHAPE.broker_configs | SHORT_QUOTA_WINDOW)
+_NARROW = replace(_SHAPE.limits, gateway=replace(_SHAPE.limits.gateway, connection_requests_max=2))
+NARROW_REDIRECTS_SHAPE = replace(REDIRECTS_SHAPE, limits=_NARROW)
+"""A cut then needs time to read a backlog, as it does in a real gateway."""
 
 
 async def redirects(run: Run) -> None:
