@@ -3,7 +3,6 @@ formula."""
 
 import csv
 from collections import Counter
-from dataclasses import astuple
 from statistics import quantiles
 
 import pytest
@@ -123,7 +122,7 @@ def test_the_estimates_cpu_coefficients_are_the_measured_ones(level, column):
         seen = {row["figure"]: max(0.0, float(row[column])) for row in csv.DictReader(file) if row["highest"]}
     for role, cost, processes in (("gateways", level.gateway, 3), ("leaders", level.leader, 2)):
         expected = seen[f"{role}: fixed, cores"] / processes, seen[f"{role}: ms per batch"], seen[f"{role}: s per GB"]
-        assert astuple(cost) == pytest.approx(expected, rel=0.01)
+        assert (cost.cores, cost.batch_ms, cost.gb_s) == pytest.approx(expected, rel=0.01)
     assert level.node_cores == pytest.approx(seen["Ray and the controller, cores"] / 3, rel=0.01)
 
 
