@@ -79,9 +79,9 @@ class Presence:
             return None
         return lambda is_abandoned: self.is_late(api_key, is_abandoned)
 
-    def is_stuck(self, admitted_s: float, is_abandoned: bool = False) -> bool:
+    def is_stuck(self, admitted_s: float) -> bool:
         """Return whether a Produce request that was not late at ``admitted_s`` must no longer be forwarded."""
-        return is_abandoned or (self._clock.monotonic() - admitted_s >= STUCK_S and self._connection.has_disconnected)
+        return self._clock.monotonic() - admitted_s >= STUCK_S and self._connection.has_disconnected
 
     def pause_started(self) -> None:
         """Note that backpressure has stopped the gateway from reading the connection."""

@@ -8,11 +8,9 @@ from kio.schema.errors import ErrorCode
 
 from raylog.protocol.frame_memory import SIZE_BYTES
 from raylog.protocol.gather import Part, in_memory
-from raylog.protocol.kafka.records import PartitionProduceResponse, ProduceResponse, TopicKey, TopicProduceResponse
-from raylog.protocol.produce_results import named_topic
-from raylog.protocol.refusals import refusal
-from raylog.protocol.topic_produce import ProducePart, TopicProduce
-from raylog.protocol.values import NO_THROTTLE
+from raylog.protocol.kafka.records import ProduceResponse, TopicKey
+from raylog.protocol.produce_results import ProducedBatch, failure, produce_response
+from raylog.protocol.topic_produce import TopicProduce
 from raylog.protocol.wire import encode_response, with_correlation_id
 
 _CACHED_MAX: Final = 4096
@@ -26,7 +24,8 @@ def rejection(request: TopicProduce) -> Sequence[Part]:
 
 @lru_cache(maxsize=_CACHED_MAX)
 def _frame(version: int, topic: TopicKey, index: int) -> bytes:
-    result = refusal(PartitionProduceResponse, ProducePart(index, memoryview(b"")), ErrorCode.not_leader_or_follower)
-    topics = (TopicProduceResponse(partition_responses=(result,), **named_topic(topic)),)
-    response = ProduceResponse(responses=topics, throttle_time=NO_THROTTLE)
+    batch = ProducedBatch(topic, index)
+    batch.result = failure(ErrorCode.not_leader_or_follower)
+    response = produce_response(version, [batch])
+    assert isinstance(response, ProduceResponse)
     return b"".join(in_memory(encode_response(0, response, version)))[SIZE_BYTES:]
