@@ -14,8 +14,8 @@ import pyarrow.compute as pc
 
 from raylog.model.errors import InvalidError
 from raylog.model.settings.topic_config import FROM_REGISTRY, TopicConfig, is_avro, written_schema
-from raylog.tables.changes import ACTION, CHANGE_COLUMNS, LOG_POSITION, NEW_KEY, OLD_KEY, ROW_KEY, UNAVAILABLE, Action
-from raylog.tables.debezium import NEW_KEY_HEADER, OLD_KEY_HEADER, Events, with_source_types
+from raylog.tables.changes import ACTION, CHANGE_COLUMNS, ROW_KEY, UNAVAILABLE, Action
+from raylog.tables.debezium import Events, with_source_types
 from raylog.tables.fit import Part, fit
 from raylog.tables.former_names import with_numbers
 from raylog.tables.keys import Keys
@@ -186,12 +186,7 @@ class Columns:
             own["timestamp"] = events.times(own["timestamp"], canonical)
             rows, layout = fit(layout, pa.table(own), events.parts)
             actions = events.actions()
-            marks = {
-                UNAVAILABLE: events.unavailable(layout),
-                OLD_KEY: keys.in_header(OLD_KEY_HEADER),
-                NEW_KEY: keys.in_header(NEW_KEY_HEADER),
-                LOG_POSITION: events.log_positions(),
-            }
+            marks = events.marks(layout, keys)
         else:
             rows, layout = fit(layout, pa.table(own), [self._declared, *parts])
             actions = np.full(len(rows), Action.DELETE)
@@ -199,7 +194,7 @@ class Columns:
                 [one.positions for one in parts] if self._has_fields else [as_numpy(own["value"].is_valid())]
             ):
                 actions[has_value] = Action.UPSERT
-            marks = dict.fromkeys((UNAVAILABLE, OLD_KEY, NEW_KEY, LOG_POSITION), pa.nulls(len(rows)))
+            marks = {name: pa.nulls(len(rows)) for name in CHANGE_COLUMNS.names if name not in (ROW_KEY, ACTION)}
             if _KEY_JSON not in rows.column_names and not layout.has_raw_keys and keys.resemble_ids(except_at=misfits):
                 layout = replace(layout, has_raw_keys=True)
         for position in np.flatnonzero(as_numpy(canonical.is_null()) & (actions != Action.TRUNCATE)).tolist():

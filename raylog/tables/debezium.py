@@ -13,8 +13,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from raylog.tables.changes import Action
+from raylog.tables.changes import LOG_POSITION, NEW_KEY, OLD_KEY, UNAVAILABLE, Action
 from raylog.tables.fit import Part
+from raylog.tables.keys import Keys
 from raylog.tables.layout import Layout
 from raylog.values import field_marks as marks
 from raylog.values.column_types import WriterSchema, is_list
@@ -130,8 +131,14 @@ class Events:
         emitted = pa.array(times, of_records.type, mask=times == 0)
         return pc.coalesce(emitted, pc.add(of_records, pa.scalar(999, pa.duration("us"))))
 
-    def log_positions(self) -> pa.Array:
-        return pa.array(self._log_positions, mask=self._log_positions == 0)
+    def marks(self, layout: Layout, keys: Keys) -> dict[str, pa.Array]:
+        """Return the ``CHANGE_COLUMNS`` that only Debezium's events have."""
+        return {
+            UNAVAILABLE: self.unavailable(layout),
+            OLD_KEY: keys.in_header(OLD_KEY_HEADER),
+            NEW_KEY: keys.in_header(NEW_KEY_HEADER),
+            LOG_POSITION: pa.array(self._log_positions, mask=self._log_positions == 0),
+        }
 
     def unavailable(self, layout: Layout) -> pa.Array:
         """Return the names of the columns whose values each event lacks, or null if it has all."""

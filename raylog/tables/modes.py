@@ -5,7 +5,8 @@ from dataclasses import dataclass
 from typing import Any, Final, Protocol
 
 from raylog.model.settings.topic_config import TopicConfig
-from raylog.tables.maintenance import expire_rows, merge_small_files
+from raylog.tables.maintenance import expire_rows
+from raylog.tables.merging import merge_small_files
 from raylog.tables.portions import Write
 from raylog.tables.target import Target
 from raylog.tables.tasks import Tasks

@@ -1,0 +1,79 @@
+"""Merges the small files of an append table. Raises RetryError if another writer has changed the table."""
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from functools import partial
+from typing import Final
+
+import pyarrow as pa
+from pyiceberg.expressions import AlwaysTrue
+from pyiceberg.io.pyarrow import ArrowScan
+from pyiceberg.manifest import DataFile
+from pyiceberg.table import FileScanTask, Table
+
+from raylog.tables.planner import Hints
+from raylog.tables.target import Target
+from raylog.tables.tasks import IN_PROCESS, Tasks, results
+from raylog.tables.topic_table import MERGE, TopicTable
+
+_SMALL_BYTES: Final = 16 << 20
+"""Files below this size are merged once a table partition has enough of them."""
+_FILES_MIN: Final = 8
+_MERGED_BYTES: Final = 64 << 20
+"""The total file size to merge in one task."""
+_ROWS_BYTES: Final = 256 << 20
+"""The memory for the rows of one merged file. With highly compressed files, this limit is reached first."""
+_IN_PROCESS_BYTES: Final = 4 << 20
+_GROUPS_PER_COMMIT: Final = 16
+
+
+def merge_small_files(table: TopicTable, tasks: Tasks) -> None:
+    groups = list(_small_files(table.table))
+    if sum(one.file.file_size_in_bytes for group in groups for one in group) <= _IN_PROCESS_BYTES:
+        tasks = IN_PROCESS
+    step = max(_GROUPS_PER_COMMIT, tasks.width)
+    for start in range(0, len(groups), step):
+        some, target = groups[start : start + step], table.target
+        merged = [
+            file for files in results(tasks, (partial(_merge, target, group) for group in some)) for file in files
+        ]
+        with table.table.transaction() as change, change.update_snapshot(MERGE).overwrite() as swap:
+            for file in merged:
+                swap.append_data_file(file)
+            for group in some:
+                for one in group:
+                    swap.delete_data_file(one.file)
+
+
+def _small_files(table: Table) -> Iterator[list[FileScanTask]]:
+    """Yield groups of small files to merge, each within one table partition."""
+    record_bytes = Hints.of(table.properties).record_bytes
+    partitions = defaultdict(list)
+    for task in table.scan().plan_files():
+        file = task.file
+        size_bytes = max(file.file_size_in_bytes, file.record_count * record_bytes * _MERGED_BYTES // _ROWS_BYTES)
+        if size_bytes < _SMALL_BYTES:
+            partitions[file.spec_id, file.partition].append((task, size_bytes))
+    for small in partitions.values():
+        group, total_bytes = [], 0
+        for task, size_bytes in small:
+            group.append(task)
+            total_bytes += size_bytes
+            if total_bytes >= _MERGED_BYTES:
+                yield group
+                group, total_bytes = [], 0
+        if len(group) >= _FILES_MIN:
+            yield group
+
+
+def _merge(table: Target, files: Sequence[FileScanTask]) -> list[DataFile]:
+    scan = ArrowScan(table.metadata, table.io, table.metadata.schema(), AlwaysTrue())
+    merged, buffered, size_bytes = [], [], 0
+    for file in files:
+        buffered.append(scan.to_table([file]))
+        size_bytes += buffered[-1].nbytes
+        if size_bytes >= _ROWS_BYTES or file is files[-1]:
+            rows, buffered, size_bytes = pa.concat_tables(buffered, promote_options="permissive"), [], 0
+            rows = rows.sort_by([("partition", "ascending"), ("offset", "ascending")])
+            merged += table.write(rows)
+    return merged
