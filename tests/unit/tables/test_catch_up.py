@@ -18,7 +18,7 @@ from raylog.model.runtime.clock import SystemClock
 from raylog.model.settings.topic_config import effective
 from raylog.partition.compaction import Piece
 from raylog.partition.offset_index import IndexEntry
-from raylog.tables import catch_up, maintenance
+from raylog.tables import catch_up, merging
 from raylog.tables.planner import Hints, partition_of, portions, task_count
 from raylog.tables.tasks import CrashedError
 from raylog.tables.topic_tables import TopicTables
@@ -212,8 +212,8 @@ def test_tasks_that_always_crash_reject_nothing(catalog, tasks):
 
 @pytest.mark.long
 def test_tasks_merge_small_files_and_keep_null_lists(catalog, tasks, monkeypatch):
-    monkeypatch.setattr(maintenance, "_IN_PROCESS_BYTES", 0)
-    monkeypatch.setattr(maintenance, "_FILES_MIN", 2)
+    monkeypatch.setattr(merging, "_IN_PROCESS_BYTES", 0)
+    monkeypatch.setattr(merging, "_FILES_MIN", 2)
     tables = TopicTables(catalog, ("shop",), "orders", OWNER, effective({"raylog.table.schema": "json"}), None, tasks)
     lists = [[{"b": 1}], None, []]
     tables.add(records([{"a": one} for one in lists]), {0: 3})
