@@ -49,6 +49,10 @@ class ControllerMetrics:
             "tables_failing",
             "Number of Iceberg tables that cannot be written. 'raylog doctor' lists them with the reasons.",
         )
+        self._tables_warned = gauge(
+            "tables_with_warnings",
+            "Number of Iceberg tables whose columns lack values. 'raylog doctor' lists them with the reasons.",
+        )
         self._tables_behind = gauge(
             "tables_behind_seconds", "Time since the Iceberg table with the largest lag was last up to date."
         )
@@ -111,6 +115,7 @@ class ControllerMetrics:
     def show_tables(self, outcomes: Sequence[TableOutcome], behind_s: float) -> None:
         self._tables.set(len(outcomes))
         self._tables_failing.set(sum(bool(outcome.fault) for outcome in outcomes))
+        self._tables_warned.set(sum(bool(outcome.warnings) for outcome in outcomes))
         self._tables_rejected.set(sum(outcome.rejected_records or 0 for outcome in outcomes))
         self._tables_missed.set(sum(outcome.missed_offsets or 0 for outcome in outcomes))
         self._tables_gap_time.set(max((outcome.last_gap_ms for outcome in outcomes), default=0) / 1000)

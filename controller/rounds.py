@@ -144,7 +144,7 @@ class TableSchedule:
 
     def describe(self, names: Mapping[TopicId, str], now_s: float) -> list[dict[str, object]]:
         """Return the JSON-serialisable status of each topic's Iceberg table: its write interval, lag, error, size,
-        rejected records and gaps."""
+        rejected records, gaps and warnings."""
         return [
             {
                 "topic": names[topic],
@@ -157,6 +157,7 @@ class TableSchedule:
                 "missed_offsets": table.outcome.missed_offsets,
                 "last_gap": table.outcome.last_gap,
                 "last_gap_ms": table.outcome.last_gap_ms,
+                "warnings": [list(warning) for warning in table.outcome.warnings or ()],
             }
             for topic, table in self._tables.items()
             if topic in names

@@ -11,6 +11,9 @@ TABLE_RESOURCE: Final = 104
 Baseline = tuple[int, int]
 """A partition's log start offset and the end of its compacted part, when its table was enabled. Records that were
 removed by then are not a gap in the table."""
+TableWarning = tuple[str, str, str]
+"""A reason why queries of a table that is being written may give wrong results: a predicate that follows "The table of
+topic T", the evidence, and the remedy. Only the evidence may quote records or name their fields."""
 
 
 @sent()
@@ -43,9 +46,11 @@ class TableOutcome:
     """A sentence that gives the partition and the offsets of the latest gap, or empty."""
     last_gap_ms: int = 0
     """When the latest gap was found, in Unix milliseconds."""
+    warnings: tuple[TableWarning, ...] | None = None
+    """None if unknown."""
 
     def after(self, earlier: "TableOutcome") -> "TableOutcome":
-        """Return this outcome with the size, rejections and gaps of an earlier one wherever its own are unknown."""
+        """Return this outcome with the size, rejections, gaps and warnings of an earlier one if its own are unknown."""
         rejections = earlier if self.rejected_records is None else self
         gaps = earlier if self.missed_offsets is None else self
         return replace(
@@ -56,4 +61,5 @@ class TableOutcome:
             missed_offsets=gaps.missed_offsets,
             last_gap=gaps.last_gap,
             last_gap_ms=gaps.last_gap_ms,
+            warnings=earlier.warnings if self.warnings is None else self.warnings,
         )

@@ -111,11 +111,15 @@ async def _relay_probe(context: RequestContext, name: str) -> object:
 
 async def _tables(context: RequestContext, _name: str) -> object:
     tables = cast(list[dict[str, Any]], (await context.services.controller.status()).get("tables", []))
-    # The reason for a rejection may quote the record.
     return [
-        table if context.may(Operation.READ, Resource.TOPIC, table["topic"]) else {**table, "rejected_reason": ""}
-        for table in tables
+        one if context.may(Operation.READ, Resource.TOPIC, one["topic"]) else _without_quotes(one) for one in tables
     ]
+
+
+def _without_quotes(table: dict[str, Any]) -> dict[str, Any]:
+    """Remove the texts that may quote the topic's records."""
+    warnings = [[what, "", advice] for what, _, advice in table.get("warnings", ())]
+    return {**table, "rejected_reason": "", "warnings": warnings}
 
 
 async def _upgrade(context: RequestContext, _name: str) -> object:

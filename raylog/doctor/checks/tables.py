@@ -92,6 +92,19 @@ def tables_that_reject_records(cluster: ClusterFacts) -> Iterator[Finding]:
 
 
 @checks(ClusterFacts)
+def tables_that_lack_values(cluster: ClusterFacts) -> Iterator[Finding]:
+    for table in cluster.tables:
+        for what, evidence, advice in table.get("warnings", ()):
+            yield Finding(
+                severity=Severity.WARNING,
+                what=f"The table of topic {quoted(table['topic'])} {what}",
+                evidence=evidence or "Only a user who may read the topic sees the details.",
+                advice=advice,
+                about=("topics", table["topic"]),
+            )
+
+
+@checks(ClusterFacts)
 def tables_with_gaps(cluster: ClusterFacts) -> Iterator[Finding]:
     for table in cluster.tables:
         if table.get("last_gap") and (age_s := cluster.now_s - table["last_gap_ms"] / 1000) < _GAP_SHOWN_S:

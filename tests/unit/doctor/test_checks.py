@@ -370,6 +370,8 @@ CASES: list[tuple[str, Any, str, Any]] = [
         tables(rejected_records=0),
     ),
     ("tables-that-reject-records", tables(rejected_records=1, rejected_reason="\x1b[2J"), r"'\x1b[2J'", tables()),
+    ("tables-that-lack-values", tables(warnings=[["lacks values.", "In a.", "Do b."]]), "In a.", tables(warnings=[])),
+    ("tables-that-lack-values", tables(warnings=[["lacks values.", "", "Do b."]]), "may read the topic", tables()),
     (
         "tables-with-gaps",
         tables(missed_offsets=3, last_gap="Partition 0.", last_gap_ms=1),

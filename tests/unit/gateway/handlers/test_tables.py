@@ -28,7 +28,8 @@ async def test_tables_are_shown_as_json(desk, monkeypatch):
 
 async def test_only_a_reader_of_the_topic_sees_why_a_record_was_rejected(world, monkeypatch):
     async def status():
-        return {"tables": [{"topic": topic, "rejected_reason": "'4111' is no date."} for topic in ("open", "secret")]}
+        quotes = {"rejected_reason": "'4111' is no date.", "warnings": [["lacks values.", "In 'card'.", "Do this."]]}
+        return {"tables": [{"topic": topic, **quotes} for topic in ("open", "secret")]}
 
     monkeypatch.setattr(world.controller, "status", status, raising=False)
     denial = Acl(Resource.TOPIC, "secret", Pattern.LITERAL, "User:*", "*", Operation.READ, Permission.DENY)
@@ -40,4 +41,6 @@ async def test_only_a_reader_of_the_topic_sees_why_a_record_was_rejected(world, 
     )
     client = await world.client()
     [result] = (await client.ask(types.DescribeConfigsRequest(resources=(resource,), include_synonyms=False))).results
-    assert [table["rejected_reason"] for table in json.loads(result.configs[0].value)] == ["'4111' is no date.", ""]
+    tables = json.loads(result.configs[0].value)
+    assert [table["rejected_reason"] for table in tables] == ["'4111' is no date.", ""]
+    assert [table["warnings"][0][1] for table in tables] == ["In 'card'.", ""]
