@@ -157,7 +157,8 @@ def test_the_schedule_reports_each_tables_lag_and_fault_and_keeps_its_last_known
     assert schedule.behind_s(12) == 2
     rejections = {"rejected_records": 2, "rejected_reason": "It is not JSON."}
     gaps = {"missed_offsets": 3, "last_gap": "Partition 0 lacks the offsets 0 to 2.", "last_gap_ms": 9}
-    finish(schedule, batch, 12, TableOutcome(size_bytes=5, **rejections, **gaps))
+    warnings = (("lacks values.", "In a.", "Do b."),)
+    finish(schedule, batch, 12, TableOutcome(size_bytes=5, warnings=warnings, **rejections, **gaps))
     (batch,) = schedule.due({FAST: 3.0}, 13)
     finish(schedule, batch, 14, TableOutcome(fault="It belongs to somebody else."))
     expected = {
@@ -168,6 +169,7 @@ def test_the_schedule_reports_each_tables_lag_and_fault_and_keeps_its_last_known
         "size_bytes": 5,
         **rejections,
         **gaps,
+        "warnings": [["lacks values.", "In a.", "Do b."]],
     }
     assert schedule.describe({FAST: "fast"}, 20) == [expected]
     assert schedule.due({}, 21) == []
