@@ -26,6 +26,7 @@ def read_topic(
     values: Form = "bytes",
     misfits: Misfits = "raise",
     schema_registry: str | None = None,
+    follow_renames: bool | None = None,
     read_committed: bool = True,
     bootstrap_servers: str | Sequence[str] | None = None,
     client_config: Mapping[str, str] | None = None,
@@ -51,6 +52,9 @@ def read_topic(
       the record, and ``"column"`` keeps the raw value in a ``misfit`` column.
     - ``schema_registry``: the URL of an external schema registry, optionally with a user name and password. The
       default is the cluster's built-in registry.
+    - ``follow_renames``: how ``values="registry"`` reads records of older Avro and Protobuf schemas. True recognises
+      renamed fields by their aliases or numbers, and gives missing fields their defaults. False matches fields by name,
+      and leaves missing ones null. The default is like False, but warns if a rename or an Avro default is ignored.
     - ``read_committed``: skip aborted transactions and stop before the first open transaction.
     - ``bootstrap_servers`` and ``client_config``: the cluster's address, and librdkafka settings such as credentials.
       They default to ``RAYLOG_BOOTSTRAP_SERVER`` and ``RAYLOG_PROPERTIES``, as for the ``raylog`` command.
@@ -64,9 +68,13 @@ def read_topic(
     wanted = [name for name in SCHEMA.names if columns is None or name in columns]
     if unknown := set(columns or ()).difference(SCHEMA.names):
         raise InvalidError(f"Records have no column '{min(unknown)}': choose from {', '.join(SCHEMA.names)}.")
+    if not isinstance(follow_renames, bool | None):
+        raise InvalidError(f"Invalid follow_renames={follow_renames!r}: use True or False.")
     cluster = cluster_of(bootstrap_servers, client_config)
     if isinstance(values, str) and values in FROM_REGISTRY:
-        values = Registered.of(topics, schema_registry, cluster)
+        values = Registered.of(topics, schema_registry, cluster, follow_renames=follow_renames)
+    elif follow_renames:
+        raise InvalidError("follow_renames=True needs each record's own schema: pass values='registry', or omit it.")
     shown = Values(values, misfits, set(wanted) - {"value"})
     offsets = resolve(cluster, topics, start, end, read_committed=read_committed)
     if not ray.is_initialized():

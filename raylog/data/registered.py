@@ -1,9 +1,11 @@
 """Chooses a dataset's columns for values that carry the id of a registered schema."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial, reduce
+from typing import Final
+from uuid import UUID
 
 import pyarrow as pa
 
@@ -11,31 +13,56 @@ from raylog.client.cluster import Cluster
 from raylog.client.decoding import with_header_id
 from raylog.client.recent_records import recent_records
 from raylog.client.schemas import SchemasTopic
-from raylog.model.errors import InvalidError
+from raylog.model.errors import InvalidError, NotFoundError
+from raylog.model.sent import sent
 from raylog.registry.http_client import HttpRegistry
-from raylog.registry.schema import PROTOBUF
+from raylog.registry.schema import LATEST, PROTOBUF, Resolved, resolve
 from raylog.registry.settings import without_alias
-from raylog.registry.sources import StoredSchemas
+from raylog.registry.sources import SchemaSource, StoredSchemas
 from raylog.registry.subjects import context_of
 from raylog.values.column_types import MisfitError, widened
-from raylog.values.schema_registry import SchemaRegistry
+from raylog.values.registered import RegisteredSchema, registered_schema
+from raylog.values.schema_registry import SchemaRegistry, schema_id
+
+_REFERENCES_MAX: Final = 500
 
 
+@sent()
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Registered:
     fields: pa.StructType
     """The fields that become columns. Other fields are ignored."""
     registry: SchemaRegistry
+    latest: Mapping[str, Resolved] = field(default_factory=dict)
+    """Each topic's latest value schema."""
+    follow_renames: bool | None = False
+    """As for ``read_topic``."""
 
     @classmethod
-    def of(cls, topics: Sequence[str], url: str | None, cluster: Cluster) -> "Registered":
+    def of(
+        cls, topics: Sequence[str], url: str | None, cluster: Cluster, *, follow_renames: bool | None = None
+    ) -> "Registered":
         """Choose a dataset's columns by merging the fields of each topic's latest value schema.
 
         The schemas come from the registry at ``url``, or from the cluster's own if that is None. Raises InvalidError or
         RetryError.
         """
-        registry = SchemaRegistry(_own_schemas(topics, cluster) if url is None else HttpRegistry(url))
-        return cls(fields=_merged(_fields_of(topic, registry, cluster) for topic in topics), registry=registry)
+        source = _own_schemas(topics, cluster) if url is None else HttpRegistry(url)
+        registry, latest, types = SchemaRegistry(source), {}, []
+        for topic in topics:
+            latest[topic], schema = _latest(topic, source)
+            types.append(_fields_of(topic, schema, registry, cluster, latest[topic] if follow_renames else None))
+        return cls(fields=_merged(types), registry=registry, latest=latest, follow_renames=follow_renames)
+
+
+def _latest(topic: str, source: SchemaSource) -> tuple[Resolved, RegisteredSchema]:
+    """Return the latest schema of ``<topic>-value``, the default subject, and its decoder."""
+    subject = f"{topic}-value"
+    try:
+        schema = resolve(source.version(subject, LATEST), context_of(subject), source.version, _REFERENCES_MAX)
+        return schema, registered_schema(schema)
+    except (NotFoundError, MisfitError) as error:
+        raise InvalidError(f"The registry has no usable schema for the subject '{subject}': {error}") from error
 
 
 def _own_schemas(topics: Sequence[str], cluster: Cluster) -> StoredSchemas:
@@ -51,14 +78,17 @@ def _merged(types: Iterable[pa.StructType]) -> pa.StructType:
     return reduce(partial(widened, is_new=True), types, pa.struct([]))
 
 
-def _fields_of(topic: str, registry: SchemaRegistry, cluster: Cluster) -> pa.StructType:
-    schema = registry.newest(topic)
-    messages: set[str] = set()
+def _fields_of(
+    topic: str, schema: RegisteredSchema, registry: SchemaRegistry, cluster: Cluster, followed: Resolved | None
+) -> pa.StructType:
+    """``followed`` is the text of ``schema``, if renamed Protobuf messages are to be found in it."""
+    used: set[tuple[int | UUID, str]] = set()
     # A .proto file may declare several messages, and only the records say which ones the topic has.
     for record in recent_records(cluster, topic) if schema.type == PROTOBUF else ():
         with suppress(MisfitError):
-            writer, _ = registry.schema_of(with_header_id("value", record.value or b"", record.headers))
-            messages.add(getattr(writer, "name", ""))
+            value = with_header_id("value", record.value or b"", record.headers)
+            used.add((schema_id(value)[0], getattr(registry.schema_of(value)[0], "name", "")))
+    messages = {_latest_name(name, registry.resolved(id_), followed) for id_, name in used}
     try:
         if len(fields := _merged(map(schema.fields_of, sorted(messages - {""}) or [""]))):
             return fields
@@ -66,3 +96,13 @@ def _fields_of(topic: str, registry: SchemaRegistry, cluster: Cluster) -> pa.Str
     except MisfitError as error:
         reason = str(error)
     raise InvalidError(f"The latest schema of '{topic}-value' gives no columns, so use values='bytes'. {reason}")
+
+
+def _latest_name(message: str, written: Resolved, latest: Resolved | None) -> str:
+    if latest is None or written == latest or written.type != PROTOBUF:
+        return message
+    from raylog.data.protobuf_resolution import Messages  # Protobuf is an optional dependency
+
+    messages = Messages(latest)
+    indexes = messages.successor(message, Messages(written))
+    return message if indexes is None else str(messages.by_indexes[indexes].full_name)

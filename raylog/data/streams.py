@@ -220,8 +220,8 @@ def stream(
     Each window holds a Ray dataset. Commit each window before requesting the next.
 
     A window holds about ``window_records`` records, or fewer once ``window_s`` seconds have passed since the previous
-    window. ``read_args``, such as ``values`` and ``columns``, are passed to ``read_topic``. ``value_format`` applies to
-    every output, as in ``write_topic``.
+    window. ``read_args``, such as ``values``, ``columns`` and ``follow_renames``, are passed to ``read_topic``.
+    ``value_format`` applies to every output, as in ``write_topic``.
 
     If two programs stream the same topic with the same group, the older one gets FencedError when it commits.
 

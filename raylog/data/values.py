@@ -9,7 +9,7 @@ import json
 import logging
 import re
 from collections.abc import Callable, Collection, Mapping
-from functools import partial
+from functools import cached_property, partial
 from typing import Any, Final, Literal, TypeAlias
 
 import numpy as np
@@ -18,6 +18,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from pyarrow.json import ParseOptions, ReadOptions, read_json
 
+from raylog.data.evolution import RegisteredDecoder
 from raylog.data.registered import Registered
 from raylog.model.errors import InvalidError
 from raylog.model.settings.topic_config import BYTE_ORDER_MARK
@@ -110,6 +111,9 @@ _LONG_NUMBER: Final = re.compile(rb"\d{19}")
 class Values:
     """Decodes record values into a dataset's columns. ``misfits`` says how to handle values that cannot be decoded."""
 
+    _compared: Registered | None = None
+    """The format, if writer schemas must be compared with the latest ones. An earlier release's driver sends none."""
+
     def __init__(self, form: Form, misfits: Misfits, others: Collection[str]) -> None:
         """Create a decoder for record values in the format ``form``.
 
@@ -121,6 +125,8 @@ class Values:
             raise InvalidError(f"Invalid misfits={misfits!r}: use 'raise', 'drop' or 'column'.")
         self._misfits = misfits
         self._has_ids = isinstance(form, Registered)
+        if isinstance(form, Registered) and form.follow_renames is not False:
+            self._compared = form
         self._decode, fields = _decoder(form)
         if self._decode is not None and misfits == "column":
             fields.append(pa.field(_MISFIT, pa.binary()))
@@ -132,11 +138,21 @@ class Values:
         self.fields: Final = tuple(fields)
         """The columns that replace ``value``."""
 
+    def __getstate__(self) -> dict[str, Any]:
+        """Leave out the comparing decoder, because a worker may run a version that has none."""
+        return {name: value for name, value in vars(self).items() if name != "_comparing"}
+
+    @cached_property
+    def _comparing(self) -> RegisteredDecoder | None:
+        return self._compared and RegisteredDecoder(self._compared)
+
     @property
     def required_columns(self) -> Collection[str]:
         """The record columns required to decode or validate a value."""
         if self._decode is None:
             return ()
+        if self._compared and len(self._compared.latest) != 1:
+            return ("topic", "value", "headers")
         return ("value", "headers") if self._has_ids else ("value",)
 
     def decode(self, table: pa.Table) -> tuple[pa.Table, int]:
@@ -148,7 +164,8 @@ class Values:
             return table, 0
         values = as_array(table["value"])
         named = with_ids(values, table["headers"].combine_chunks()) if self._has_ids else values
-        decoded, reasons = self._decode(named)
+        topics = table["topic"] if "topic" in table.column_names else None
+        decoded, reasons = self._comparing(named, topics) if self._comparing else self._decode(named)
         misfits = sorted(reasons)
         if misfits and self._misfits == "raise":
             raise _misfit(table.slice(misfits[0], 1), reasons[misfits[0]])
@@ -179,6 +196,8 @@ def _decoder(form: Form) -> tuple[Decode | None, list[pa.Field]]:
             raise InvalidError(f"Arrow cannot read JSON with this schema: {error}.") from error
         return partial(_decoded, convert), list(form)
     if isinstance(form, Registered):
+        if form.follow_renames:  # a worker of an earlier release fails on this class, and cannot ignore the argument
+            return RegisteredDecoder(form), list(form.fields)
         decode = partial(registered_struct_of, known=form.fields, schema_of=form.registry.schema_of, may_grow=False)
         return decode, list(form.fields)
     form = form.removeprefix(BYTE_ORDER_MARK) if isinstance(form, str) else form

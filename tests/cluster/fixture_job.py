@@ -9,7 +9,7 @@ import sys
 import pytest
 import ray
 from confluent_kafka import Producer
-from confluent_kafka.schema_registry import SchemaRegistryClient
+from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
 
@@ -20,6 +20,9 @@ from raylog.testing import kafka_cluster
 from tests.harness.load import assert_eventually
 
 ORDER = '{"type": "record", "name": "Order", "fields": [{"name": "amount", "type": "long"}]}'
+RENAMED_ORDER = """{"type": "record", "name": "Order", "fields": [
+    {"name": "total", "type": "long", "aliases": ["amount"]}, {"name": "currency", "type": "string", "default": "EUR"}
+]}"""
 PHASE = "--- next phase ---"
 
 
@@ -81,6 +84,18 @@ def check_registry(producer, url):
         assert payments.take_all() == [{"amount": 5}]
 
 
+def check_renames(url):
+    SchemaRegistryClient({"url": url}).register_schema("payments-value", Schema(RENAMED_ORDER, "AVRO"))
+    options = {"columns": ["value"], "values": "registry"}
+    followed = [{"total": 5, "currency": "EUR"}]
+    assert rd.read_topic("payments", **options).take_all() == [{"total": None, "currency": None}]
+    assert rd.read_topic("payments", follow_renames=True, **options).take_all() == followed
+    window = next(rd.stream("payments", group="renames", window_s=0, follow_renames=True, **options))
+    assert window.dataset.take_all() == followed
+    with pytest.raises(InvalidError, match="pass values='registry'"):
+        rd.read_topic("payments", follow_renames=True)
+
+
 if __name__ == "__main__":
     start_ray(cpus=2)
     topics = "orders", "written", "streamed", "mapped", "objects", "payments"
@@ -90,3 +105,4 @@ if __name__ == "__main__":
         check_copies(producer)
         check_json()
         check_registry(producer, kafka.schema_registry_url)
+        check_renames(kafka.schema_registry_url)
