@@ -43,7 +43,8 @@ class RegisteredDecoder:
         if len(self._topics) == 1:
             return next(iter(self._topics.values())).decode(values)
         assert topics is not None
-        parts, misfits = [], {}
+        parts = []
+        misfits: dict[int, str] = {}
         for name in pc.unique(topics).to_pylist():
             positions = np.flatnonzero(pc.equal(topics, name).to_numpy(zero_copy_only=False))
             decoded, reasons = self._topics[name].decode(values.take(positions))

@@ -144,7 +144,7 @@ class Values:
 
     @cached_property
     def _comparing(self) -> RegisteredDecoder | None:
-        return self._compared and RegisteredDecoder(self._compared)
+        return RegisteredDecoder(self._compared) if self._compared else None
 
     @property
     def required_columns(self) -> Collection[str]:

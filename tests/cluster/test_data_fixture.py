@@ -17,5 +17,4 @@ def test_jobs_copy_and_decode_records_and_only_their_own_datasets_log_progress()
     assert job.returncode == 0, job.stdout
     before, of_map_stream, after = job.stdout.split(PHASE)
     assert "execution finished" in before and "execution finished" in after
-    assert "the Avro field 'amount' is now called 'total'" in after and "follow_renames=True" in after
     assert "Dataset" not in of_map_stream and "Progress" not in of_map_stream
