@@ -16,6 +16,7 @@ from pyiceberg.table.metadata import TableMetadata
 
 from raylog.tables.bounds import drop_partial_bounds
 from raylog.tables.changes import ROW_KEY
+from raylog.tables.file_io import overlapped, prefer_bucket_file_io
 from raylog.tables.layout import Layout
 from raylog.tables.null_collections import keep_null_collections
 from raylog.tables.stored_layout import evolve, layout_of
@@ -26,6 +27,7 @@ Shape = tuple[Schema, Layout]
 _CATALOG_SESSION: Final = "auth.manager"
 
 keep_null_collections()
+prefer_bucket_file_io()
 
 
 @dataclass(frozen=True)
@@ -74,5 +76,4 @@ class Target:
 
     def delete(self, files: Iterable[DataFile]) -> None:
         """Delete files that were never part of a commit."""
-        for file in files:
-            self.io.delete(file.file_path)
+        list(overlapped(self.io.delete, (file.file_path for file in files)))

@@ -12,7 +12,7 @@ from typing import Final
 from raylog.tables.tasks import IN_PROCESS, Tasks, results
 from raylog.tables.topic_table import TopicTable
 from raylog.tables.upserts.deleting import delete, rewrite
-from raylog.tables.upserts.parquet import FILE_ROWS
+from raylog.tables.upserts.parquet import FILE_ROWS, leaf_count
 from raylog.tables.upserts.snapshots import Delta, Files, LiveFile, committing
 
 _DELETED_MAX: Final = 0.3
@@ -22,6 +22,9 @@ _SMALL_FILES_MAX: Final = 8
 _TARGET_BYTES: Final = 128 << 20
 _TARGET_FILES: Final = 100
 """The target size grows with the table, from ``FILE_ROWS`` to ``_TARGET_BYTES``, to give this many files."""
+_TARGET_CELLS: Final = 1 << 27
+"""Limits the rows times the columns of a merged file. A wide table has small row groups, and a task holds the metadata
+of each column in all of them."""
 _ROWS_PER_CHANGE: Final = 8
 """The rows that may be rewritten for each change. Deleted rows and merges together need about half as many."""
 _IN_PROCESS_BYTES: Final = 8 << 20
@@ -37,7 +40,8 @@ def compact(table: TopicTable, tasks: Tasks, changes: int, *, copies: bool = Fal
     foreign = [one for one in files.live if sum(uses[path] for path in one.delete_paths) > 1]
     excluded = {one.path for one in foreign}
     groups: list[list[LiveFile]] = []
-    for group in _due([one for one in files.live if one.path not in excluded], 0 if copies else _DELETED_MAX):
+    own = [one for one in files.live if one.path not in excluded]
+    for group in _due(own, 0 if copies else _DELETED_MAX, leaf_count(table.schema)):
         rows_max -= sum(map(_live_rows, group))
         if groups and rows_max < 0:
             break
@@ -51,9 +55,9 @@ def compact(table: TopicTable, tasks: Tasks, changes: int, *, copies: bool = Fal
             files.change(transaction, delta, keeps_rows=True)
 
 
-def _due(files: Sequence[LiveFile], deleted_max: float) -> Iterator[list[LiveFile]]:
+def _due(files: Sequence[LiveFile], deleted_max: float, columns: int) -> Iterator[list[LiveFile]]:
     """Yield groups of files to rewrite as one, the most useful first."""
-    target_rows = max(FILE_ROWS, sum(map(_live_rows, files)) // _TARGET_FILES)
+    target_rows = min(max(FILE_ROWS, sum(map(_live_rows, files)) // _TARGET_FILES), _TARGET_CELLS // columns)
 
     def size(one: LiveFile) -> float:
         """Return the size of a file's live rows, as a share of the target."""

@@ -5,6 +5,7 @@ Columns are matched by field id, because a file may predate a schema change, or 
 
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
+from functools import lru_cache
 from typing import Final
 from uuid import uuid4
 
@@ -12,7 +13,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
-from pyiceberg.io import FileIO, OutputFile
+from pyiceberg.io import FileIO, InputStream, OutputFile
 from pyiceberg.io.pyarrow import ParquetFormatWriter
 from pyiceberg.manifest import DataFile, DataFileContent, FileFormat
 from pyiceberg.schema import sanitize_column_names
@@ -22,6 +23,7 @@ from pyiceberg.table.locations import load_location_provider
 from raylog.model.errors import InvalidError
 from raylog.tables.bounds import drop_partial_bounds
 from raylog.tables.changes import ROW_KEY
+from raylog.tables.file_io import open_file
 from raylog.tables.target import Target
 
 ROW_GROUP_ROWS: Final = 65_536
@@ -38,7 +40,12 @@ WRITE_PROPERTIES: Final = {
 dictionaries make the writer give up early on unique columns, which are then faster to search."""
 _BATCH_ROWS: Final = 8_192
 _BATCH_BYTES: Final = 8 << 20
+_CELL_BYTES: Final = 8
+"""The memory that a row takes in each column. A null takes as much as a number, although a file hardly stores it."""
 _BUFFER_BYTES: Final = 1 << 20
+_COALESCED_BYTES: Final = 16 << 20
+_CACHED_DELETE_FILES: Final = 256
+_CACHED_DELETE_BYTES: Final = 128 << 10
 _FIELD_ID: Final = b"PARQUET:field_id"
 
 
@@ -89,11 +96,19 @@ def _converted(array: pa.Array, wanted: pa.DataType) -> pa.Array:
     return pa.LargeListArray.from_arrays(array.offsets.cast(pa.int64()), values, wanted, mask=mask)
 
 
-class Reader:
-    """An open data file."""
+def leaf_count(fields: Iterable[pa.Field]) -> int:
+    """Return the number of Parquet columns that store ``fields``."""
+    return sum(leaf_count(map(field.type.field, range(field.type.num_fields))) or 1 for field in fields)
 
-    def __init__(self, file: pq.ParquetFile) -> None:
-        self._file = file
+
+class Reader:
+    """An open data file. Raises InvalidError if it was imported without field ids."""
+
+    def __init__(self, stream: InputStream, path: str) -> None:
+        self._stream = stream
+        self._file = file = pq.ParquetFile(stream, buffer_size=_BUFFER_BYTES, pre_buffer=False)
+        if field_id(file.schema_arrow.field(0)) < 0:
+            raise InvalidError(f"The file {path} has no field ids, which upserts need: rewrite it with a query engine.")
         self._names = {field_id(field): field.name for field in file.schema_arrow}
         self._groups = [file.metadata.row_group(number) for number in range(file.num_row_groups)]
         self.starts = np.cumsum([0, *(group.num_rows for group in self._groups)])
@@ -110,14 +125,27 @@ class Reader:
     def batches(
         self, schema: pa.Schema, groups: Iterable[int] | None = None, rows: int | None = None
     ) -> Iterator[tuple[int, pa.RecordBatch]]:
-        """Yield (first position, batch) for the given row groups, or all. ``rows`` overrides the size of a batch."""
+        """Yield (first position, batch) for the given row groups, or all. ``rows`` overrides the most rows in a batch,
+        whose memory is limited too."""
         names = [self._names[field_id(field)] for field in schema if field_id(field) in self._names]
+        wanted, leaves = set(names), leaf_count(schema)
+        columns = [number for number, path in enumerate(self._file.reader.column_paths) if path[0] in wanted]
         for number in range(len(self._groups)) if groups is None else groups:
             group, position = self._groups[number], int(self.starts[number])
-            fitting = max(1, _BATCH_BYTES * group.num_rows // max(1, group.total_byte_size))
-            for batch in self._file.iter_batches(rows or min(fitting, _BATCH_ROWS), [number], names, use_threads=False):
+            chunks = list(map(group.column, columns))
+            cells = sum(chunk.num_values for chunk in chunks) + max(0, leaves - len(chunks)) * group.num_rows
+            size = cells * _CELL_BYTES + sum(chunk.total_uncompressed_size for chunk in chunks)
+            fitting = max(1, _BATCH_BYTES * group.num_rows // max(1, size))
+            file = self._for_reading(sum(chunk.total_compressed_size for chunk in chunks))
+            for batch in file.iter_batches(min(fitting, rows or _BATCH_ROWS), [number], names, use_threads=False):
                 yield position, projected(batch, schema)
                 position += len(batch)
+
+    def _for_reading(self, size_bytes: int) -> pq.ParquetFile:
+        """Return a reader that fetches adjacent columns with one request, unless they would take too much memory."""
+        if isinstance(self._stream, pa.BufferReader) or size_bytes > _COALESCED_BYTES:
+            return self._file
+        return pq.ParquetFile(self._stream, metadata=self._file.metadata, pre_buffer=True)
 
     def at(self, schema: pa.Schema, positions: np.ndarray) -> Iterator[pa.RecordBatch]:
         """Yield the rows at ``positions``, which must be sorted."""
@@ -131,18 +159,24 @@ class Reader:
 @contextmanager
 def reading(io: FileIO, path: str) -> Iterator[Reader]:
     """Open a data file. Raises InvalidError if it was imported without field ids."""
-    with io.new_input(path).open() as stream:
-        file = pq.ParquetFile(stream, buffer_size=_BUFFER_BYTES, pre_buffer=False)
-        if field_id(file.schema_arrow.field(0)) < 0:
-            raise InvalidError(f"The file {path} has no field ids, which upserts need: rewrite it with a query engine.")
-        yield Reader(file)
+    with open_file(io, path) as stream:
+        yield Reader(stream, path)
+
+
+@lru_cache(maxsize=_CACHED_DELETE_FILES)
+def _small_delete_file(io: FileIO, path: str) -> pa.Buffer | None:
+    """Return a delete file's content, unless it is large. A commit needs it to search its data file, and again to
+    replace it."""
+    with open_file(io, path, _CACHED_DELETE_BYTES) as stream:
+        return stream.read_buffer() if isinstance(stream, pa.BufferReader) else None
 
 
 def deleted_rows(io: FileIO, path: str, rows: int, delete_paths: Iterable[str]) -> np.ndarray:
     """Return a mask of a data file's deleted rows. Other engines' delete files may also cover other data files."""
     deleted: np.ndarray = np.zeros(rows, bool)
     for delete_path in delete_paths:
-        with io.new_input(delete_path).open() as stream:
+        content = _small_delete_file(io, delete_path)
+        with open_file(io, delete_path) if content is None else pa.BufferReader(content) as stream:
             file = pq.ParquetFile(stream, read_dictionary=["file_path"])
             for batch in file.iter_batches(columns=_POSITION_DELETES.names, use_threads=False):
                 paths = batch["file_path"]
@@ -169,9 +203,10 @@ def write_deletes(target: Target, file: DataFile, positions: np.ndarray) -> Data
             column_encoding={"pos": "DELTA_BINARY_PACKED"},
             store_schema=False,
         )
+        size_bytes = stream.tell()
     bounds = {PATH_FIELD_ID: file.file_path.encode()}  # equal, untruncated bounds tie it to the data file
     metrics = {"record_count": len(positions), "lower_bounds": bounds, "upper_bounds": bounds}
-    return _beside(file, output, DataFileContent.POSITION_DELETES, metrics)
+    return _beside(file, output.location, size_bytes, DataFileContent.POSITION_DELETES, metrics)
 
 
 def write_beside(target: Target, file: DataFile, parts: Iterable[pa.Table]) -> list[DataFile]:
@@ -186,18 +221,20 @@ def write_beside(target: Target, file: DataFile, parts: Iterable[pa.Table]) -> l
             writer.write(pa.Table.from_batches([projected(batch, stored) for batch in part.to_batches()]))
             del part  # free it before the next one is read
             part = next(waiting, None)
-    new = _beside(file, output, DataFileContent.DATA, writer.result().to_serialized_dict())
+    new = _beside(file, output.location, len(output), DataFileContent.DATA, writer.result().to_serialized_dict())
     drop_partial_bounds(target.io, new)
     return [new]
 
 
-def _beside(file: DataFile, output: OutputFile, content: DataFileContent, metrics: dict[str, object]) -> DataFile:
+def _beside(
+    file: DataFile, path: str, size_bytes: int, content: DataFileContent, metrics: dict[str, object]
+) -> DataFile:
     new = DataFile.from_args(
         content=content,
-        file_path=output.location,
+        file_path=path,
         file_format=FileFormat.PARQUET,
         partition=file.partition,
-        file_size_in_bytes=len(output),
+        file_size_in_bytes=size_bytes,
         **metrics,
     )
     new.spec_id = file.spec_id

@@ -17,6 +17,7 @@ import pyarrow.compute as pc
 from pyiceberg.io import FileIO
 
 from raylog.tables.changes import ACTION, LOG_POSITION, NEW_KEY, OLD_KEY, ROW_KEY, UNAVAILABLE, Action
+from raylog.tables.file_io import overlapped
 from raylog.tables.upserts.parquet import ROW_GROUP_ROWS, deleted_rows, field_id, reading
 from raylog.tables.upserts.snapshots import LiveFile
 
@@ -43,8 +44,8 @@ _VERSIONS: Final = pa.schema(
         ("position", pa.int64()),
     ]
 )
-_SEARCH_BYTES: Final = 16 << 20
-"""The amount of keys to search at a time. Each search builds a hash table of the wanted keys."""
+_SEARCH_BYTES: Final = 8 << 20
+"""The amount of keys that a thread searches at a time. Each search builds a hash table of the wanted keys."""
 
 Truncations = Mapping[int, Sequence[int]]
 """The offset and timestamp of the last truncation in each Kafka partition that has had one."""
@@ -122,16 +123,18 @@ class KeySet:
 
 def find(io: FileIO, sources: Sequence[Source], keys: KeyRange | KeySet, origins: Sequence[Origin]) -> pa.Table:
     """Return the versions of ``keys``, without deleted rows. ``source`` is an index into ``sources``."""
-    found = [_VERSIONS.empty_table()]
-    for number, source in enumerate(sources):
-        if source.origin not in origins or not keys.overlaps(source.key_min, source.key_max):
-            continue
+
+    def search(number: int) -> pa.Table | None:
+        source = sources[number]
         parts = [part.filter(keys.contains(part[ROW_KEY])) for part in _candidates(io, source, keys)]
-        if any(map(len, parts)):
-            rows = pa.concat_tables(parts).combine_chunks()
-            deleted = deleted_rows(io, source.path, source.rows, source.delete_paths)
-            found.append(_as_versions(rows.filter(~deleted[rows["position"].to_numpy()]), number, source.origin))
-    return pa.concat_tables(found)
+        if not any(map(len, parts)):
+            return None
+        rows = pa.concat_tables(parts).combine_chunks()
+        deleted = deleted_rows(io, source.path, source.rows, source.delete_paths)
+        return _as_versions(rows.filter(~deleted[rows["position"].to_numpy()]), number, source.origin)
+
+    wanted = (n for n, one in enumerate(sources) if one.origin in origins and keys.overlaps(one.key_min, one.key_max))
+    return pa.concat_tables([_VERSIONS.empty_table(), *filter(None, overlapped(search, wanted))])
 
 
 def _candidates(io: FileIO, source: Source, keys: KeyRange | KeySet) -> Iterator[pa.Table]:
