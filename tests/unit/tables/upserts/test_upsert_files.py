@@ -12,7 +12,7 @@ from pyiceberg.manifest import DataFile, DataFileContent, FileFormat
 from pyiceberg.typedef import Record
 
 from raylog.model.errors import InvalidError, RetryError
-from raylog.tables.upserts import mode, snapshots, versions
+from raylog.tables.upserts import compaction, mode, snapshots, versions
 from raylog.tables.upserts.parquet import with_id, write_rows
 from raylog.tables.upserts.snapshots import Delta
 from tests.harness.upserts import JOURNAL, SAME, UpsertTable
@@ -163,6 +163,13 @@ def test_files_manifests_and_snapshots_stay_few(table):
     assert len(list(Path(table.table.location().removeprefix("file://")).rglob("*.parquet"))) <= 16
     assert table.rows() == LOADED | {100 + key: {"a": 0} for key in range(24)}
     assert all(len(table.table.scan(snapshot_id=one.snapshot_id).to_arrow()) for one in table.table.snapshots())
+
+
+def test_merged_files_have_a_limited_number_of_cells(table, monkeypatch):
+    monkeypatch.setattr(compaction, "_TARGET_CELLS", 50 * len(table.table.schema().columns))
+    table.stage(*([table.put(key, a=0) for key in range(first, first + 10)] for first in range(40, 200, 10)))()
+    assert 20 < max(one.file.record_count for one in table.files.live) <= 50
+    assert len(table.rows()) == 200
 
 
 def test_a_tag_keeps_its_files(table):
