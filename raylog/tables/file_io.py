@@ -22,7 +22,7 @@ from raylog.tables.tasks import results
 T = TypeVar("T")
 R = TypeVar("R")
 CONCURRENT_FILES: Final = 8
-WHOLE_FILE_BYTES: Final = 8 << 20
+_WHOLE_FILE_BYTES: Final = 8 << 20
 """Up to this size, one request for a whole file is faster than several for its footer and some of its columns."""
 _WRITE_BUFFER_BYTES: Final = 64 << 10
 _UUID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}[^/]*$")
@@ -35,16 +35,26 @@ class _Threads:
         return cast("Future[T]", ExecutorFactory.get_or_create().submit(work))
 
 
-def overlapped(work: Callable[[T], R], items: Iterable[T]) -> Iterator[R]:
+def is_local(location: str) -> bool:
+    """Return whether a file is on a disk. There, threads and large reads would only add a quarter to the CPU time."""
+    return location.startswith("file:") or "://" not in location
+
+
+def overlapped(work: Callable[[T], R], items: Iterable[T], location: str) -> Iterator[R]:
     """Yield ``work(item)`` for each item in order. At most ``CONCURRENT_FILES`` results are in progress or waiting.
 
-    The work runs in pyiceberg's threads, so it must not wait for them, as this function and ``Target.write`` do.
+    ``location`` is that of the table, or of one of its files. The work runs in pyiceberg's threads, so it must not
+    wait for them, as this function and ``Target.write`` do.
     """
+    if is_local(location):
+        return map(work, items)
     return results(_Threads(), (partial(work, item) for item in items))
 
 
-def open_file(io: FileIO, path: str, whole_bytes: int = WHOLE_FILE_BYTES) -> InputStream:
+def open_file(io: FileIO, path: str, whole_bytes: int | None = None) -> InputStream:
     """Open a file for random access. A file of up to ``whole_bytes`` is returned in memory, as a BufferReader."""
+    if whole_bytes is None:
+        whole_bytes = 0 if is_local(path) else _WHOLE_FILE_BYTES
     stream = io.new_input(path).open()
     if isinstance(stream, AbstractBufferedFile):  # adlfs would read 50 MiB beyond each column
         stream.cache = BaseCache(0, stream.cache.fetcher, stream.size)

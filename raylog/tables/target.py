@@ -76,4 +76,4 @@ class Target:
 
     def delete(self, files: Iterable[DataFile]) -> None:
         """Delete files that were never part of a commit."""
-        list(overlapped(self.io.delete, (file.file_path for file in files)))
+        list(overlapped(self.io.delete, (file.file_path for file in files), self.metadata.location))

@@ -53,14 +53,17 @@ def delete(
         return Delta(added=[write_deletes(target, live.file, np.flatnonzero(deleted))], with_new_deletes={live.path})
 
     # Rewrites take too much memory to run concurrently.
-    marked = overlapped(mark, files)
+    marked = overlapped(mark, files, target.metadata.location)
     return Delta().include(one if isinstance(one, Delta) else _replace(target, [one.live], [one]) for one in marked)
 
 
 def rewrite(target: Target, files: Sequence[LiveFile]) -> Delta:
     """Replace files of one table partition with a single file, without their deleted rows."""
-    opened = overlapped(lambda live: _Rewritten(live, _deleted(target, live), open_file(target.io, live.path)), files)
-    return _replace(target, files, opened)
+
+    def opened(live: LiveFile) -> _Rewritten:
+        return _Rewritten(live, _deleted(target, live), open_file(target.io, live.path))
+
+    return _replace(target, files, overlapped(opened, files, target.metadata.location))
 
 
 def _replace(target: Target, files: Sequence[LiveFile], opened: Iterable[_Rewritten]) -> Delta:

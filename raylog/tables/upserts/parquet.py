@@ -23,7 +23,7 @@ from pyiceberg.table.locations import load_location_provider
 from raylog.model.errors import InvalidError
 from raylog.tables.bounds import drop_partial_bounds
 from raylog.tables.changes import ROW_KEY
-from raylog.tables.file_io import open_file
+from raylog.tables.file_io import is_local, open_file
 from raylog.tables.target import Target
 
 ROW_GROUP_ROWS: Final = 65_536
@@ -106,6 +106,7 @@ class Reader:
 
     def __init__(self, stream: InputStream, path: str) -> None:
         self._stream = stream
+        self._sends_requests = not is_local(path) and not isinstance(stream, pa.BufferReader)
         self._file = file = pq.ParquetFile(stream, buffer_size=_BUFFER_BYTES, pre_buffer=False)
         if field_id(file.schema_arrow.field(0)) < 0:
             raise InvalidError(f"The file {path} has no field ids, which upserts need: rewrite it with a query engine.")
@@ -143,7 +144,7 @@ class Reader:
 
     def _for_reading(self, size_bytes: int) -> pq.ParquetFile:
         """Return a reader that fetches adjacent columns with one request, unless they would take too much memory."""
-        if isinstance(self._stream, pa.BufferReader) or size_bytes > _COALESCED_BYTES:
+        if not self._sends_requests or size_bytes > _COALESCED_BYTES:
             return self._file
         return pq.ParquetFile(self._stream, metadata=self._file.metadata, pre_buffer=True)
 

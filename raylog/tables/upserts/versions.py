@@ -133,8 +133,9 @@ def find(io: FileIO, sources: Sequence[Source], keys: KeyRange | KeySet, origins
         deleted = deleted_rows(io, source.path, source.rows, source.delete_paths)
         return _as_versions(rows.filter(~deleted[rows["position"].to_numpy()]), number, source.origin)
 
-    wanted = (n for n, one in enumerate(sources) if one.origin in origins and keys.overlaps(one.key_min, one.key_max))
-    return pa.concat_tables([_VERSIONS.empty_table(), *filter(None, overlapped(search, wanted))])
+    wanted = [n for n, one in enumerate(sources) if one.origin in origins and keys.overlaps(one.key_min, one.key_max)]
+    found = overlapped(search, wanted, sources[wanted[0]].path) if wanted else ()
+    return pa.concat_tables([_VERSIONS.empty_table(), *filter(None, found)])
 
 
 def _candidates(io: FileIO, source: Source, keys: KeyRange | KeySet) -> Iterator[pa.Table]:

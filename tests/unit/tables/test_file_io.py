@@ -18,7 +18,7 @@ from werkzeug.test import Client
 from raylog.tables.file_io import CONCURRENT_FILES, open_file, overlapped
 from raylog.tables.upserts.parquet import Reader, reading, with_id
 from tests.harness.moto_server import make_moto_server
-from tests.harness.upserts import UpsertTable
+from tests.harness.upserts import SAME, UpsertTable
 
 pytestmark = pytest.mark.long
 _HUNG_S = 30
@@ -56,6 +56,12 @@ def s3(monkeypatch):
     server.server_close()
 
 
+@pytest.fixture
+def catalog(s3, open_catalog, tmp_path):
+    properties = {"type": "sql", "uri": f"sqlite:///{tmp_path}/db", **s3.login}
+    return open_catalog(f"s3://raylog/c?endpoint={s3.endpoint}", properties)[0]
+
+
 def loaded(catalog):
     """Return a table with four data files of 20 rows, each with a delete file."""
     table = UpsertTable(catalog)
@@ -64,9 +70,8 @@ def loaded(catalog):
     return table
 
 
-def test_a_commit_transfers_each_file_once_and_several_at_a_time(s3, open_catalog, tmp_path):
-    properties = {"type": "sql", "uri": f"sqlite:///{tmp_path}/db", **s3.login}
-    table = loaded(open_catalog(f"s3://raylog/c?endpoint={s3.endpoint}", properties)[0])
+def test_a_commit_transfers_each_file_once_and_several_at_a_time(s3, catalog):
+    table = loaded(catalog)
     commit = table.stage([table.put(key, a=2) for key in range(40, 44)])
     barriers = {method: threading.Barrier(4, timeout=_HUNG_S) for method in ("GET", "PUT")}
     s3.on_request = lambda method, path: (
@@ -80,6 +85,18 @@ def test_a_commit_transfers_each_file_once_and_several_at_a_time(s3, open_catalo
     assert len(s3.requests) <= 45
     s3.on_request = lambda method, path: None
     assert table.rows() == {key: {"a": {0: 1, 10: 2}.get(key // 4, 0)} for key in range(80)}
+
+
+@pytest.mark.parametrize("deletes", ["position", "copy-on-write"])
+def test_rows_in_a_bucket_are_merged_inherited_and_truncated(catalog, deletes):
+    table = UpsertTable(catalog, deletes)
+    changes = [table.put(key, a=key) for key in range(36)]
+    truncation = table.truncate()
+    changes += [table.put(key, a=key) for key in range(36, 108)]
+    table.stage(*(changes[first::12] for first in range(12)))()
+    assert len(table.files.live) < 8
+    table.commit(truncation, *(table.put(key, a=SAME, b="new") for key in range(96, 108)))
+    assert table.rows() == {key: {"a": key} | ({"b": "new"} if key >= 96 else {}) for key in range(36, 108)}
 
 
 def test_a_task_writes_a_small_file_with_one_request_and_the_catalogs_credentials(s3):
@@ -144,7 +161,7 @@ def test_fsspec_does_not_read_ahead():
 
 def test_only_a_few_files_are_fetched_ahead_of_their_use():
     taken = []
-    for number in overlapped(abs, (taken.append(one) or one for one in range(100))):
+    for number in overlapped(abs, (taken.append(one) or one for one in range(100)), "s3://raylog"):
         assert len(taken) == min(100, number + CONCURRENT_FILES)
 
 
