@@ -100,7 +100,7 @@ class _Processes:
         return done
 
 
-class _S3(ArrowFSWrapper):  # type: ignore[misc]
+class _S3(ArrowFSWrapper):
     """Lets DuckDB read the bucket without its extension for S3, which it would have to download."""
 
     protocol = "s3"

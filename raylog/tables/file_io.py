@@ -10,8 +10,8 @@ from pkgutil import resolve_name
 from typing import Any, Final, TypeVar, cast
 
 import pyarrow as pa
-from fsspec.caching import BaseCache
-from fsspec.spec import AbstractBufferedFile
+from fsspec.caching import BaseCache  # type: ignore[import-untyped]
+from fsspec.spec import AbstractBufferedFile  # type: ignore[import-untyped]
 from pyarrow.fs import FileSystem, S3FileSystem
 from pyiceberg.io import ARROW_FILE_IO, S3_RETRY_STRATEGY_IMPL, SCHEMA_TO_FILE_IO, FileIO, InputStream
 from pyiceberg.io.pyarrow import PyArrowFile, PyArrowFileIO

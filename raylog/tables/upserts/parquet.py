@@ -40,8 +40,8 @@ WRITE_PROPERTIES: Final = {
 dictionaries make the writer give up early on unique columns, which are then faster to search."""
 _BATCH_ROWS: Final = 8_192
 _BATCH_BYTES: Final = 8 << 20
-_CELL_BYTES: Final = 8
-"""The memory that a row takes in each column. A null takes as much as a number, although a file hardly stores it."""
+_BATCH_CELLS: Final = 4 << 20
+"""A null or a repeated number takes memory like any other value, although a file hardly stores it."""
 _BUFFER_BYTES: Final = 1 << 20
 _COALESCED_BYTES: Final = 16 << 20
 _CACHED_DELETE_FILES: Final = 256
@@ -67,6 +67,8 @@ _POSITION_DELETES: Final = pa.schema(
 
 def projected(batch: pa.RecordBatch, schema: pa.Schema) -> pa.RecordBatch:
     """Convert rows to ``schema`` by field id. Missing fields become null."""
+    if batch.schema.equals(schema, check_metadata=True):  # wide tables have many small batches
+        return batch
     return pa.RecordBatch.from_arrays(_children(batch.schema, batch.columns, schema, len(batch)), schema=schema)
 
 
@@ -135,8 +137,8 @@ class Reader:
             group, position = self._groups[number], int(self.starts[number])
             chunks = list(map(group.column, columns))
             cells = sum(chunk.num_values for chunk in chunks) + max(0, leaves - len(chunks)) * group.num_rows
-            size = cells * _CELL_BYTES + sum(chunk.total_uncompressed_size for chunk in chunks)
-            fitting = max(1, _BATCH_BYTES * group.num_rows // max(1, size))
+            size = sum(chunk.total_uncompressed_size for chunk in chunks)
+            fitting = max(1, int(group.num_rows / max(1, size / _BATCH_BYTES, cells / _BATCH_CELLS)))
             file = self._for_reading(sum(chunk.total_compressed_size for chunk in chunks))
             for batch in file.iter_batches(min(fitting, rows or _BATCH_ROWS), [number], names, use_threads=False):
                 yield position, projected(batch, schema)
