@@ -7,6 +7,7 @@ bucket, the catalog defaults to a SQLite file.
 """
 
 import os
+import re
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 from urllib.parse import parse_qsl, urlsplit
@@ -31,6 +32,8 @@ _WAREHOUSE: Final = "warehouse"
 _ANY_REGION: Final = "us-east-1"
 """A placeholder for S3-compatible stores. Without it, the client would ask AWS for the bucket's region."""
 
+_S3_TABLES: Final = re.compile(r"arn:[\w-]+:s3tables:|(\d+:)?s3tablescatalog/")
+"""The start of a table bucket's name: for the REST endpoint of S3 Tables, and for Glue."""
 _NEVER_MS: Final = "32503680000000"
 """A token expiry time in the year 3000."""
 
@@ -60,6 +63,15 @@ def open_catalog(store: str, properties: Mapping[str, str]) -> tuple["Catalog", 
         return catalog, _levels(catalog, namespace)
     except (ValueError, ImportError) as error:
         raise InvalidError(f"The catalog for tables cannot be used: {error}") from error
+
+
+def is_s3_tables(catalog: "Catalog", namespace: Namespace) -> bool:
+    """Return whether a namespace is in Amazon S3 Tables, which chooses its tables' locations, accepts no capitals in
+    their names, and stops maintaining a table that has ``history.expire`` properties."""
+    if any(_S3_TABLES.match(catalog.properties.get(name, "")) for name in (_WAREHOUSE, "glue.id")):
+        return True
+    ask_glue = getattr(catalog, "_is_s3tables_database", None)
+    return ask_glue is not None and bool(ask_glue(namespace[0]))
 
 
 def _levels(catalog: "Catalog", namespace: str) -> Namespace:

@@ -12,9 +12,11 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Final, Literal, NamedTuple, Self
 
+from raylog.model.errors import RetryError
 from raylog.model.tables import Baseline, TableOutcome
 from raylog.partition.cleaning import cleaned_below
 from raylog.partition.partition import Partition
+from raylog.tables.history import State, offsets_of
 
 _GAPS: Final = "raylog.gaps"
 _MISSED: Final = "raylog.missed-offsets"
@@ -90,6 +92,21 @@ class Gaps:
                 baselines[number] = baseline
         missed_offsets = self.missed_offsets + sum(gap.last + 1 - gap.first for gap in found)
         return Gaps((*self.latest, *found)[-_GAPS_MAX:], missed_offsets, baselines), found
+
+
+def missing_since(partitions: Iterable[tuple[int, Partition | None]], state: State, offsets: Mapping[int, int]) -> str:
+    """Describe the first records between a table's earlier ``state`` and its ``offsets`` that the topic has removed."""
+    starts, baselines = offsets_of(state), Gaps.of(state).baselines or {}
+    for number, partition in partitions:
+        if (start := starts.get(number, 0)) >= (end := offsets.get(number, 0)):
+            continue
+        if partition is None:
+            raise RetryError(f"The table was rolled back, and partition {number} is moving.")
+        current = partition.log_start_offset, cleaned_below(partition.index.snapshot())
+        for gap in _gaps_in(partition, start, baselines.get(number) or (0, 0), current, 0):
+            if gap.first < end:
+                return f"all records from offset {gap.first} to {min(gap.last, end - 1)} of partition {number}"
+    return ""
 
 
 def _gaps_in(partition: Partition, offset: int, baseline: Baseline, current: Baseline, now_ms: int) -> Iterator[Gap]:

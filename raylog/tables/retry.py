@@ -43,6 +43,8 @@ _DONE: Final = "raylog.retry.done"
 _MOVED: Final = "raylog.retry.moved"
 _TOTAL: Final = "raylog.retry.total"
 """The number of records that retries have moved."""
+_REMOVED: Final = "raylog.retry.removed"
+"""On the table of rejected records: the main table's UUID, and its total when records were last removed."""
 _CRASHES_MAX: Final = 20
 """After this many crashes in one portion, every part that still crashes stays rejected whole."""
 _PORTION_RECORDS: Final = 20_000
@@ -69,17 +71,33 @@ class Committer(Protocol):
     def commit(self, results: Sequence[Written], properties: Mapping[str, str]) -> None: ...
 
 
+def moved_count(properties: Mapping[str, str]) -> int:
+    """Return how many records retries have moved to a main table with these properties."""
+    return int(properties.get(_TOTAL, 0))
+
+
+def is_moving(properties: Mapping[str, str]) -> bool:
+    """Return whether the records that a retry has last moved to a main table may still be among the rejected ones."""
+    return bool(properties.get(_MOVED))
+
+
+def removed_count(properties: Mapping[str, str], main: TopicTable) -> int:
+    """Return how many records that moved to ``main`` have left a table of rejected records with these properties."""
+    main_id, _, count = properties.get(_REMOVED, "").partition(":")
+    return int(count) if main_id == str(main.table.metadata.table_uuid) else 0
+
+
 class Retry:
     def __init__(self, tables: Committer, request: int, tasks: Tasks) -> None:
-        """Call this between opening the main table and the table of rejected records. ``request`` is the value of
-        ``raylog.table.retry``."""
+        """Call this before anything refreshes the main table, whose view must not be newer than that of the table of
+        rejected records. ``request`` is the value of ``raylog.table.retry``."""
         self._tables = tables
         self._request = request
         self._tasks = tasks
         properties = tables.main.table.properties
         self._done = int(properties.get(_DONE, 0))
         self._moved = properties.get(_MOVED, "")
-        self._total = int(properties.get(_TOTAL, 0))
+        self._total = moved_count(properties)
 
     @property
     def is_requested(self) -> bool:
@@ -94,7 +112,7 @@ class Retry:
             return True
         is_in_time = True
         if rejected is not None:
-            files = _RejectedFiles(rejected, self._request)
+            files = _RejectedFiles(rejected, self._request, lambda: f"{main.table.metadata.table_uuid}:{self._total}")
             if self._moved:
                 files.remove(_unpacked(self._moved))
             is_in_time = not is_due or all(has_time() for _ in _steps(files, self._move))
@@ -107,7 +125,7 @@ class Retry:
 
     def _check_no_other_retry(self) -> None:
         """A catalog's response to a commit may include later commits, with which the next one would not conflict."""
-        if int(self._tables.main.table.properties.get(_TOTAL, 0)) != self._total:
+        if moved_count(self._tables.main.table.properties) != self._total:
             raise RetryError("Another writer is retrying the table's rejected records.")
 
     def _move(self, rows: pa.Table) -> pa.Table:
@@ -189,6 +207,8 @@ class _RejectedFiles:
 
     rejected: TopicTable
     request: int
+    removed: Callable[[], str]
+    """Returns the value of ``_REMOVED`` for the next commit."""
 
     @property
     def _mark(self) -> str:
@@ -228,6 +248,7 @@ class _RejectedFiles:
         for rows in filter(len, portions):
             name = UUID(self._mark + str(uuid4())[len(self._mark) :]) if are_tried else None
             new += target.write(rows, name)
+        self.rejected.next_properties[_REMOVED] = self.removed()
         with self.rejected.committing({}) as change, change.update_snapshot().overwrite() as swap:
             for file in new:
                 swap.append_data_file(file)

@@ -29,7 +29,7 @@ from raylog.registry.sources import StoredSchemas
 from raylog.registry.state import RegistryState
 from raylog.tables.catalog import Namespace
 from raylog.tables.catch_up import CatchUp
-from raylog.tables.gaps import Gaps
+from raylog.tables.gaps import Gaps, missing_since
 from raylog.tables.planner import partition_of
 from raylog.tables.records import Read, read_blocking
 from raylog.tables.reports import outcome_of
@@ -201,8 +201,9 @@ class TableRound:
         owner = Owner(
             cluster_id=metadata.cluster_id, topic_id=topic.topic_id, others=metadata.topics.keys() - {topic.topic_id}
         )
+        missing = partial(missing_since, self.source.partitions(topic))
         return TopicTables(
-            self.catalog, self.namespace, topic.name, owner, effective(topic.configs), registry, self.tasks
+            self.catalog, self.namespace, topic.name, owner, effective(topic.configs), registry, self.tasks, missing
         )
 
     def _ranges(self, topic: TopicState, tables: TopicTables) -> list[LogRange]:

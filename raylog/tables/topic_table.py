@@ -29,10 +29,14 @@ from pyiceberg.exceptions import (
 )
 from pyiceberg.expressions import GreaterThanOrEqual
 from pyiceberg.table.snapshots import Operation, Summary
-from pyiceberg.table.update import AddSnapshotUpdate, RemoveSnapshotsUpdate, SetPropertiesUpdate
+from pyiceberg.table.update import AddSnapshotUpdate, RemovePropertiesUpdate, SetPropertiesUpdate
 
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.ids import TopicId
+from raylog.tables import history
+from raylog.tables.catalog import is_s3_tables
+from raylog.tables.expiry import SNAPSHOT_AGE, SNAPSHOT_AGE_MS, expire_if_overdue
+from raylog.tables.history import BOUNDS_CHECKED, OFFSETS, State
 from raylog.tables.target import Target
 
 if TYPE_CHECKING:
@@ -46,25 +50,20 @@ Identifier = tuple[str, ...]
 MERGE: Final = {"raylog.merge": "true"}
 """The snapshot properties of an overwrite that changes no rows."""
 TIDIED: Final = "raylog.tidied-ms"
-BOUNDS_CHECKED: Final = "raylog.bounds-checked"
-"""The sequence number of the last snapshot whose column bounds are known to be true."""
 _PARTITIONING: Final = "raylog.partitioning"
 """The time unit that was last applied to the partition spec. Any other partition field is the user's."""
 _TIME_UNITS: Final = ("hour", "day", "month", "year")
 _FORMAT_VERSION_MAX: Final = 2
-_OFFSETS: Final = "raylog.offsets"
 _TOPIC_ID: Final = "raylog.topic-id"
 _CLUSTER_ID: Final = "raylog.cluster-id"
 _PARTITIONED_BY: Final = "timestamp"
-_SNAPSHOT_AGE: Final = "history.expire.max-snapshot-age-ms"
-_SNAPSHOT_AGE_MS: Final = 3_600_000
 _PROPERTIES: Final = {
     "commit.manifest-merge.enabled": "true",
     "write.metadata.delete-after-commit.enabled": "true",
     "write.metadata.previous-versions-max": "10",
     # With the default of 2 MiB, dictionaries of unique values take a third of the time, and enlarge the files.
     "write.parquet.dict-size-bytes": str(128 << 10),
-    _SNAPSHOT_AGE: str(_SNAPSHOT_AGE_MS),
+    SNAPSHOT_AGE: str(SNAPSHOT_AGE_MS),
 }
 """Default table properties, which keep metadata small despite a snapshot every minute. Users may change them."""
 _INVALID_NAME_CHARACTER: Final = re.compile(r"[^A-Za-z0-9_]")
@@ -101,10 +100,10 @@ class TopicTable:
                 "versions 1 and 2: rename the table, and Raylog starts a new one from the topic's oldest record."
             )
         self.table = table
-        table.catalog = _NoRetryCatalog(table.catalog)
-        self.offsets: dict[int, int] = {int(each): at for each, at in json.loads(table.properties[_OFFSETS]).items()}
+        self._catalog = table.catalog = _NoRetryCatalog(table.catalog)
+        self.offsets = history.offsets_of(table.properties)
         """The next offset of each partition. The table has no records at or above these offsets."""
-        self._stored_offsets = table.properties[_OFFSETS]
+        self._stored_offsets = table.properties[OFFSETS]
         self.next_properties: dict[str, str] = {}
         """Properties to set in the next commit of offsets."""
 
@@ -140,19 +139,24 @@ class TopicTable:
         another writer has just created the table.
 
         If the catalog's warehouse is a URL, the table gets a unique directory, because maintenance would delete the
-        files of a renamed predecessor. Otherwise the catalog chooses the location.
+        files of a renamed predecessor. Otherwise the catalog chooses the location, as S3 Tables always does.
         """
-        properties = {**_PROPERTIES, **owner.properties, _OFFSETS: "{}"}
-        warehouse = catalog.properties.get("warehouse", "").rstrip("/")
-        location = (
-            f"{warehouse}/{'/'.join(identifier)}-{uuid4().hex[:8]}-{owner.topic_id}" if "://" in warehouse else None
-        )
+
+        def created() -> "TopicTable":
+            properties = {**_PROPERTIES, **owner.properties, OFFSETS: "{}"}
+            warehouse, location = catalog.properties.get("warehouse", "").rstrip("/"), None
+            if is_s3_tables(catalog, identifier[:-1]):
+                del properties[SNAPSHOT_AGE]
+            elif "://" in warehouse:
+                location = f"{warehouse}/{'/'.join(identifier)}-{uuid4().hex[:8]}-{owner.topic_id}"
+            return cls(catalog.create_table(identifier, schema, location, properties=properties))
+
         try:
             try:
-                return cls(catalog.create_table(identifier, schema, location, properties=properties))
+                return created()
             except NoSuchNamespaceError:
                 _create_namespace(catalog, identifier[:-1])
-                return cls(catalog.create_table(identifier, schema, location, properties=properties))
+                return created()
         except TableAlreadyExistsError as error:
             raise RetryError(f"Another writer has just created the table {'.'.join(identifier)}.") from error
 
@@ -173,36 +177,30 @@ class TopicTable:
         return 0 if summary is None else int(summary["total-files-size"] or 0)
 
     @property
-    def snapshot_age_ms(self) -> int:
-        """The age at which snapshots expire."""
-        return int(self.table.properties.get(_SNAPSHOT_AGE, _SNAPSHOT_AGE_MS))
-
-    @property
     def target(self) -> Target:
         """The table as tasks need it. It is small, however many snapshots and Kafka partitions there are."""
-        properties = {name: value for name, value in self.table.properties.items() if name != _OFFSETS}
+        properties = {name: value for name, value in self.table.properties.items() if name != OFFSETS}
         update: dict[str, Any] = {"snapshots": [], "snapshot_log": [], "metadata_log": [], "refs": {}}
         update |= {"current_snapshot_id": None, "properties": properties, "schemas": [self.table.schema()]}
         return Target(self.table.metadata.model_copy(update=update), self.table.io)
 
     @contextlib.contextmanager
-    def committing(self, offsets: Mapping[int, int], expired_max: int | None = None) -> Iterator["Transaction"]:
+    def committing(self, offsets: Mapping[int, int]) -> Iterator["Transaction"]:
         """Open a transaction that stores ``offsets``, the next offset of each Kafka partition, and expires old Iceberg
         snapshots. The caller must add a snapshot, because only that makes concurrent writers conflict.
 
         Raises ConflictError if another writer has changed the table since it was opened.
         """
-        if self.table.properties.get(_OFFSETS) != self._stored_offsets:  # a catalog's response may be newer
+        if self.table.properties.get(OFFSETS) != self._stored_offsets:  # a catalog's response may be newer
             raise ConflictError("The table has changed since it was opened: it has other offsets.")
         after = {**self.offsets, **offsets}
         stored = json.dumps(after, separators=(",", ":"))
-        expired = self._trim()[:expired_max]
+        self._trim()
         with self.table.transaction() as change:
-            if expired:  # ExpireSnapshots would copy the metadata twice for each id
-                change._apply((RemoveSnapshotsUpdate(snapshot_ids=expired),))
             yield change
-            change.set_properties({**self.next_properties, _OFFSETS: stored})
+            change.set_properties({**self.next_properties, OFFSETS: stored})
         self.offsets, self._stored_offsets, self.next_properties = after, stored, {}
+        expire_if_overdue(self.table)
 
     @contextlib.contextmanager
     def fencing(self) -> Iterator["Transaction"]:
@@ -217,9 +215,36 @@ class TopicTable:
         with self.committing(offsets) as change:
             _append(change, files)
 
+    def resume(self, state: State) -> None:
+        """Restore the properties that belong to the current snapshot after a rollback. Raises ConflictError."""
+        # The snapshot may be from before its bounds were repaired.
+        outdated = self.table.properties.keys() & {*history.STATE, BOUNDS_CHECKED} - state.keys()
+        self._catalog.is_resuming = True
+        try:
+            with self.fencing() as change:
+                change.set_properties(dict(state))
+                if outdated:
+                    change.remove_properties(*outdated)
+        finally:
+            self._catalog.is_resuming = False
+        self.offsets, self._stored_offsets = history.offsets_of(state), state[OFFSETS]
+
+    def roll_back(self, snapshot_id: int, state: State) -> None:
+        """Return to an earlier snapshot, which has recorded ``state``. Raises ConflictError."""
+        if snapshot_id != self.table.metadata.current_snapshot_id:
+            self.table.manage_snapshots().set_current_snapshot(snapshot_id).commit()
+        self.resume(state)
+
+    def drop_snapshot_age(self) -> None:
+        """Remove the default that earlier releases set on every table. It stops the maintenance of S3 Tables."""
+        if self.table.properties.get(SNAPSHOT_AGE) == str(SNAPSHOT_AGE_MS):
+            with self.fencing() as change:
+                change.remove_properties(SNAPSHOT_AGE)
+
     def rebase(self) -> bool:
         """After a conflict, continue from the table's current state if the files written so far still belong there.
-        That is so after a commit by another engine, but not after another Raylog writer's records or maintenance."""
+        That is so after a commit by another engine, but not after a rollback, or after another Raylog writer's records
+        or maintenance."""
 
         def basis(table: "Table") -> tuple[object, ...]:
             metadata = table.metadata
@@ -227,7 +252,7 @@ class TopicTable:
             return metadata.table_uuid, metadata.format_version, metadata.default_spec_id, own
 
         current = self.table.catalog.load_table(self.table.name())
-        if basis(current) != basis(self.table):
+        if basis(current) != basis(self.table) or history.find_rollback(current) is not None:
             return False
         current.catalog = self.table.catalog
         self.table = current
@@ -254,20 +279,14 @@ class TopicTable:
                         update.add_field(_PARTITIONED_BY, unit, f"{_PARTITIONED_BY}_{unit}")
             change.set_properties({_PARTITIONING: unit})
 
-    def _trim(self) -> list[int]:
-        """Return the ids of the Iceberg snapshots that are old enough to expire, the oldest first.
-
-        Also drop the snapshot history that the next commit does not need from the in-memory table metadata. This saves
-        time, because pyiceberg copies the metadata dozens of times per commit.
-        """
-        metadata = self.table.metadata
-        oldest_ms = metadata.last_updated_ms - self.snapshot_age_ms
-        named = {ref.snapshot_id for ref in metadata.refs.values()}
-        wanted = [one for one in metadata.snapshots if one.snapshot_id in named or one.timestamp_ms < oldest_ms]
-        self.table.metadata = metadata.model_copy(update={"snapshots": wanted, "snapshot_log": []})
-        return [
-            one.snapshot_id for one in sorted(wanted, key=lambda one: one.timestamp_ms) if one.snapshot_id not in named
-        ]
+    def _trim(self) -> None:
+        """Drop the snapshot history that the next commit does not need from the in-memory table metadata. This saves
+        time, because pyiceberg copies the metadata dozens of times per commit."""
+        metadata, last = self.table.metadata, history.LastCommit.of(self.table.properties)
+        if last is not None and last.snapshot_id == metadata.current_snapshot_id:  # or else it may show a rollback
+            named = {ref.snapshot_id for ref in metadata.refs.values()}
+            wanted = [one for one in metadata.snapshots if one.snapshot_id in named]
+            self.table.metadata = metadata.model_copy(update={"snapshots": wanted, "snapshot_log": []})
 
     def beyond(self, offsets: Mapping[int, int]) -> dict[int, pa.Array]:
         """Return, by Kafka partition, the offsets of the rows at or above the partition's entry in ``offsets``.
@@ -305,24 +324,43 @@ class _NoRetryCatalog:
 
     A conflicting commit raises RetryError, because pyiceberg's automatic retry would duplicate records. Commits that
     only merge files are labelled ``replace``, so that incremental readers can skip them. A snapshot that follows a
-    checked one advances ``BOUNDS_CHECKED``, because its new files were checked when they were written.
+    checked one advances ``BOUNDS_CHECKED``, because its new files were checked when they were written. Each snapshot
+    records the table's state (``raylog.tables.history``).
     """
 
     def __init__(self, catalog: "Catalog") -> None:
-        self._catalog = catalog
+        self._catalog: Catalog = catalog._catalog if isinstance(catalog, _NoRetryCatalog) else catalog
+        self.is_resuming = False
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._catalog, name)
 
     def commit_table(self, table: "Table", requirements: Any, updates: Iterable[Any]) -> Any:
         changes = list(map(_replacing, updates))
-        added = [one.snapshot for one in changes if isinstance(one, AddSnapshotUpdate)]
-        if added and has_checked_bounds(table):
-            changes.append(SetPropertiesUpdate(updates={BOUNDS_CHECKED: str(added[-1].sequence_number or 0)}))
+        if added := [index for index, one in enumerate(changes) if isinstance(one, AddSnapshotUpdate)]:
+            # The response to an earlier commit may have included a rollback.
+            if not self.is_resuming and history.find_rollback(table) is not None:
+                raise ConflictError("The table has changed since it was opened: it was rolled back.")
+            state = history.state_of(_properties_after(table, changes))
+            snapshot, properties = history.record(table, changes[added[-1]].snapshot, state, resumes=self.is_resuming)
+            changes[added[-1]] = AddSnapshotUpdate(snapshot=snapshot)
+            if has_checked_bounds(table):
+                properties[BOUNDS_CHECKED] = str(snapshot.sequence_number or 0)
+            changes.append(SetPropertiesUpdate(updates=properties))
         try:
             return self._catalog.commit_table(table, requirements, tuple(changes))
         except CommitFailedException as error:
             raise ConflictError(f"The table has changed since it was opened: {error}") from error
+
+
+def _properties_after(table: "Table", updates: Iterable[Any]) -> dict[str, str]:
+    properties = dict(table.properties)
+    for update in updates:
+        if isinstance(update, SetPropertiesUpdate):
+            properties |= update.updates
+        elif isinstance(update, RemovePropertiesUpdate):
+            properties = {name: value for name, value in properties.items() if name not in update.removals}
+    return properties
 
 
 def _replacing(update: Any) -> Any:

@@ -14,7 +14,8 @@ import pyarrow as pa
 
 from raylog.model.errors import RetryError
 from raylog.model.settings.topic_config import TopicConfig
-from raylog.tables.catalog import Namespace
+from raylog.tables import rollbacks
+from raylog.tables.catalog import Namespace, is_s3_tables
 from raylog.tables.columns import REJECTED, Columns
 from raylog.tables.maintenance import begin_if_due
 from raylog.tables.manifest_repair import repair_manifests
@@ -24,7 +25,7 @@ from raylog.tables.retry import Retry
 from raylog.tables.stored_layout import evolve
 from raylog.tables.target import Shape
 from raylog.tables.tasks import IN_PROCESS, Tasks
-from raylog.tables.topic_table import Identifier, Owner, TopicTable, table_name
+from raylog.tables.topic_table import Owner, TopicTable, table_name
 from raylog.tables.upserts import journal
 from raylog.tables.upserts.mode import Upserts, set_mode
 from raylog.values.schema_registry import SchemaRegistry
@@ -51,11 +52,12 @@ class TopicTables:
         settings: TopicConfig,
         registry: SchemaRegistry | None = None,
         tasks: Tasks = IN_PROCESS,
+        missing: rollbacks.Missing = lambda _state, _offsets: "",
     ) -> None:
         """Open the topic's tables, creating the main table if necessary.
 
-        Raises InvalidError if a table does not belong to this cluster, or if the configured value format cannot be
-        used.
+        Raises InvalidError if a table does not belong to this cluster, if the configured value format cannot be used,
+        or if a table was rolled back and needs records that are ``missing``.
         """
         self._topic = topic
         self._catalog = catalog
@@ -67,20 +69,26 @@ class TopicTables:
         self._shapes: deque[Shape] = deque(maxlen=_SHAPES_MAX)
         """The shapes that this committer has given the main table."""
         self._refused: list[tuple[Shape, str]] = []
-        name, first = table_name(topic), self._columns().first
-        table, place = self._find((*namespace, name))
+        self._is_s3_tables = is_s3_tables(catalog, namespace)
+        name, first = table_name(topic.lower() if self._is_s3_tables else topic), self._columns().first
+        table, place = TopicTable.find(catalog, (*namespace, name), owner)
         self.main = table or TopicTable.create(catalog, place, owner, first)
+        self.rejected, self._rejected_identifier = TopicTable.find(catalog, (*namespace, name + REJECTED_SUFFIX), owner)
+        rollbacks.resume(self.main, self.rejected, missing)
+        self.retry = Retry(self, settings.table_retry, tasks)
+        self._repair(self.main)
         self._is_behind = False
         set_mode(self.main, settings.table_mode)
         if settings.table_mode == "upsert":
-            table, place = self._find((*namespace, name + journal.SUFFIX))
+            table, place = TopicTable.find(catalog, (*namespace, name + journal.SUFFIX), owner)
             table = table or TopicTable.create(catalog, place, owner, journal.SCHEMA)
+            rollbacks.accept(table)
+            self._repair(table)
             self._mode = Upserts(settings, table, self._expects_late_changes)
         self._mode.prepare(self.main)
-        self.retry = Retry(self, settings.table_retry, tasks)
-        self.rejected, self._rejected_identifier = self._find((*namespace, name + REJECTED_SUFFIX))
         self._already_rejected: Mapping[int, pa.Array] = {}
         if self.rejected is not None:
+            self._repair(self.rejected)
             self._appends.prepare(self.rejected)
             self._already_rejected = self.rejected.beyond(self.main.offsets)
             # Since the main table was opened, another writer may have both rejected and retried the next records.
@@ -88,11 +96,10 @@ class TopicTables:
             if is_ahead and not self.main.rebase():
                 raise RetryError("Another writer has changed the table while it was being opened.")
 
-    def _find(self, identifier: Identifier) -> tuple[TopicTable | None, Identifier]:
-        table, place = TopicTable.find(self._catalog, identifier, self._owner)
-        if table is not None:
-            repair_manifests(table)  # before the key search of upserts relies on them
-        return table, place
+    def _repair(self, table: TopicTable) -> None:
+        repair_manifests(table)  # before the key search of upserts relies on them
+        if self._is_s3_tables:
+            table.drop_snapshot_age()
 
     @property
     def offsets(self) -> Mapping[int, int]:

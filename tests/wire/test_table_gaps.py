@@ -108,6 +108,31 @@ def test_held_transactions_reach_the_table_without_a_gap(cluster, catalog):
     assert offsets_and_gaps(cluster, catalog) == ([0, 4], [])
 
 
+def test_a_rolled_back_table_resumes_only_if_the_topic_has_its_records(cluster, catalog, caplog):
+    def make_current(snapshot):
+        catalog.load_table(("shop", "orders")).manage_snapshots().set_current_snapshot(snapshot.snapshot_id).commit()
+
+    def written():
+        send(cluster, 2)
+        write_round(cluster, catalog, "orders")
+        return catalog.load_table(("shop", "orders")).current_snapshot()
+
+    cluster.create_topic("orders", 1, TABLE)
+    first, _ = written(), written()
+    make_current(first)
+    last = written()
+    assert offsets_and_gaps(cluster, catalog) == ([*range(6)], [])
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
+    (deletion,) = admin.delete_records([TopicPartition("orders", 0, 3)]).values()
+    deletion.result(PATIENCE_S)
+    make_current(first)
+    assert written() == first
+    fault = str(vars(caplog.records[-1]))
+    assert f"from offset 2 to 2 of partition 0: make snapshot {last.snapshot_id} current again" in fault
+    make_current(last)
+    assert offsets_and_gaps(cluster, catalog) == ([*range(8)], [])
+
+
 def test_a_table_that_is_ahead_of_its_topic_stops_and_releases_nothing(cluster, catalog, monkeypatch):
     cluster.create_topic("orders", 1, TABLE)
     send(cluster, 1)

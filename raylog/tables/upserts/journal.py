@@ -17,7 +17,7 @@ from raylog.tables.tasks import Tasks
 from raylog.tables.topic_table import TopicTable
 from raylog.tables.upserts.compaction import compact
 from raylog.tables.upserts.parquet import WRITE_PROPERTIES, projected
-from raylog.tables.upserts.snapshots import Delta, Files, committing, expire
+from raylog.tables.upserts.snapshots import Delta, Files, expire
 from raylog.tables.upserts.versions import MARKS, ORDER
 
 SUFFIX: Final = "_upsert_journal"
@@ -36,7 +36,7 @@ def prepare(journal: TopicTable, main: TopicTable) -> None:
     if journal.table.properties.get(_MAIN_TABLE) == main_id:
         return
     files = Files(journal.table)
-    with committing(journal, {}) as transaction:
+    with journal.committing({}) as transaction:
         if journal.table.spec().is_unpartitioned():
             transaction.update_spec().add_identity(_DAY).commit()
         transaction.set_properties({**WRITE_PROPERTIES, _MAIN_TABLE: main_id})
@@ -63,7 +63,7 @@ def unpacked(copies: pa.Array, schema: pa.Schema) -> pa.RecordBatch:
 
 def append(journal: TopicTable, files: Files, added: Sequence[DataFile], tasks: Tasks) -> None:
     if added:
-        with committing(journal, {}) as transaction:
+        with journal.committing({}) as transaction:
             files.change(transaction, Delta(added=list(added)))
         compact(journal, tasks, sum(file.record_count for file in added))
 

@@ -4,11 +4,9 @@ pyiceberg cannot write delete files, so this module relies on two of its private
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
-from contextlib import contextmanager, suppress
+from collections.abc import Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from functools import lru_cache, partial
-from itertools import pairwise
 from typing import Final
 from uuid import uuid4
 
@@ -36,8 +34,6 @@ from pyiceberg.table.update import AddSnapshotUpdate, AssertRefSnapshotId, SetSn
 from raylog.model.errors import InvalidError
 from raylog.tables.topic_table import TopicTable
 
-_EXPIRED_MAX: Final = 16
-"""The number of snapshots that one commit expires, which bounds the time spent deleting their files."""
 _MANIFESTS_MAX: Final = 8
 """With this many manifests, a commit merges them into one for each partition spec and kind of file."""
 
@@ -154,55 +150,15 @@ class Files:
         return dict(counts.build())
 
 
-@contextmanager
-def committing(table: TopicTable, offsets: Mapping[int, int]) -> Iterator[Transaction]:
-    """Commit as ``TopicTable.committing`` does, and then delete the files that only expired snapshots needed."""
-    earlier = {one.snapshot_id: one for one in table.table.snapshots()}
-    with table.committing(offsets, _EXPIRED_MAX) as transaction:
-        yield transaction
-    with suppress(OSError):  # maintenance removes any that remain
-        _delete_expired_files(table.table, earlier, table.snapshot_age_ms // 2)
+committing = TopicTable.committing
 
 
 def expire(table: TopicTable, paths: Iterable[str] = ()) -> None:
-    """Remove the data files at ``paths``, and expire old snapshots, which a table without changes would keep."""
-    files = Files(table.table)
-    with committing(table, {}) as transaction:
-        files.change(transaction, Delta(removed=set(paths)))
-
-
-def _delete_expired_files(table: Table, earlier: dict[int, Snapshot], query_ms: int) -> None:
-    """Delete the files that were removed by those of the ``earlier`` snapshots that have since expired.
-
-    Upserts replace files too fast to leave them to the removal of orphans, which waits for days. That still handles a
-    history with tags, branches or rollbacks, in which a remaining snapshot may need a removed file. It also handles
-    the manifests of a snapshot that was still current within the last ``query_ms``, which a query may be reading.
-    """
-    remaining = {one.snapshot_id: one for one in table.snapshots()}
-    history = sorted((remaining | earlier).values(), key=lambda one: one.sequence_number or 0)
-    if (
-        earlier.keys() <= remaining.keys()
-        or len(table.refs()) > 1
-        or table.properties.get("gc.enabled", "true").lower() != "true"
-        or any(child.parent_snapshot_id != parent.snapshot_id for parent, child in pairwise(history))
-    ):
-        return
-    paths = set()
-    for snapshot, child in pairwise(history[: _EXPIRED_MAX + 1]):
-        if snapshot.snapshot_id in remaining:
-            break
-        manifests = set(snapshot.manifests(table.io))
-        if child.timestamp_ms <= history[-1].timestamp_ms - query_ms:
-            paths.add(snapshot.manifest_list)
-            paths |= {one.manifest_path for one in manifests - set(child.manifests(table.io))}
-        for manifest in manifests:
-            if manifest.added_snapshot_id == snapshot.snapshot_id and manifest.deleted_files_count:
-                entries = manifest.fetch_manifest_entry(table.io, discard_deleted=False)
-                paths |= {one.data_file.file_path for one in entries if one.status == ManifestEntryStatus.DELETED}
-    # Another engine may have added a removed file again.
-    paths -= {entry.data_file.file_path for entries in Files(table).entries.values() for entry in entries}
-    for path in paths:
-        table.io.delete(path)
+    """Remove the data files at ``paths`` from the table."""
+    if removed := set(paths):
+        files = Files(table.table)
+        with table.committing({}) as transaction:
+            files.change(transaction, Delta(removed=removed))
 
 
 class _DeleteManifestWriter(ManifestWriterV2):  # type: ignore[misc]

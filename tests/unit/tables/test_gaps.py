@@ -4,11 +4,14 @@ from types import SimpleNamespace
 
 import pytest
 
+pytest.importorskip("pyiceberg")
+
+from raylog.model.errors import RetryError
 from raylog.model.ids import TopicPartition
 from raylog.model.tables import TableOutcome
 from raylog.partition.offset_index import SEGMENT, IndexEntry, OffsetIndex
 from raylog.storage.segment import CLEANED_LEVEL
-from raylog.tables.gaps import Gaps
+from raylog.tables.gaps import Gaps, missing_since
 
 MOVING = None
 
@@ -77,3 +80,16 @@ def test_the_list_of_gaps_is_bounded_and_the_total_is_not(table):
     assert (len(gaps.latest), gaps.missed_offsets) == (100, 1000)
     outcome = gaps.added_to(TableOutcome())
     assert (outcome.last_gap, outcome.last_gap_ms) == ("Partition 499 lacks the offsets 0 to 1.", 7)
+
+
+def test_a_rollback_needs_only_the_records_that_the_table_once_had():
+    def missing(state, start=0, cleaned=0, records=1):
+        partition = SimpleNamespace(partition=TopicPartition(None, 0), **log(start, cleaned, records))
+        return missing_since([(0, partition), (1, MOVING)], state, {0: 20})
+
+    at_10, new = {"raylog.offsets": '{"0":10}'}, {"raylog.offsets": "{}", "raylog.baselines": '{"0":[5,0]}'}
+    assert missing(at_10, 10) == missing(at_10, 0, 50, 50) == missing(new, 5) == ""
+    assert missing(at_10, 30) == missing(at_10, 0, 50) == "all records from offset 10 to 19 of partition 0"
+    assert missing(new, 6) == "all records from offset 5 to 5 of partition 0"
+    with pytest.raises(RetryError, match="partition 1 is moving"):
+        missing_since([(1, MOVING)], at_10, {1: 1})

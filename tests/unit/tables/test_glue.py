@@ -11,7 +11,7 @@ pytest.importorskip("pyiceberg")
 
 from raylog.tables.catalog import open_catalog
 from tests.harness.moto_server import make_moto_server
-from tests.harness.tables import check_catalog
+from tests.harness.tables import check_catalog, offsets_in, open_tables, records
 
 pytestmark = pytest.mark.long
 
@@ -38,3 +38,24 @@ def glue(monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]:
 
 def test_glue_keeps_tables(glue: Any) -> None:
     check_catalog(glue)
+
+
+def test_s3_tables_chooses_the_location(glue: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    """moto has no federated databases, so this adds what Glue responds for one."""
+    get_database, create_table = glue.glue.get_database, glue.glue.create_table
+    federated = {"FederatedDatabase": {"ConnectionType": "aws:s3tables"}}
+
+    def allocating(**request: Any) -> Any:
+        storage = {"StorageDescriptor": {"Location": f"s3://raylog/{request['TableInput']['Name']}--table-s3"}}
+        return create_table(**request | {"TableInput": request["TableInput"] | storage})
+
+    glue.create_namespace("shop")
+    monkeypatch.setattr(
+        glue.glue, "get_database", lambda **at: {"Database": get_database(**at)["Database"] | federated}
+    )
+    monkeypatch.setattr(glue.glue, "create_table", allocating)
+    open_tables(glue).add(records([{"a": 1}]), {0: 1})
+    table = glue.load_table(("shop", "orders"))
+    assert table.location() == "s3://raylog/orders--table-s3"
+    assert not any(name.startswith("history.expire.") for name in table.properties)
+    assert offsets_in(glue, "orders") == [(0, 0)]
