@@ -5,9 +5,9 @@ properties that describe its rows, such as the offsets. The property ``raylog.la
 snapshots. Other engines' commits and snapshot expiry leave the state valid, as long as the table descends from it.
 
 A state that differs from the last commit's was set by hand, or by an earlier release, and is accepted as it is.
+Only the table's previous metadata files can show that an earlier release's last commit was undone.
 """
 
-import gzip
 import json
 import zlib
 from collections.abc import Iterator, Mapping
@@ -22,8 +22,6 @@ from pyiceberg.table.metadata import TableMetadata
 from pyiceberg.table.snapshots import Snapshot, Summary
 
 OFFSETS: Final = "raylog.offsets"
-BOUNDS_CHECKED: Final = "raylog.bounds-checked"
-"""The sequence number of the last snapshot whose column bounds are known to be true."""
 LAST_COMMIT: Final = "raylog.last-commit"
 STATE: Final = (
     OFFSETS,
@@ -69,7 +67,7 @@ def recorded_state(table: Table, snapshot: Snapshot) -> State | None:
     if (path := state_file(snapshot)) is None:
         return state_of(_summary(snapshot)) or None
     with suppress(FileNotFoundError), table.io.new_input(path).open() as file:
-        return state_of(json.loads(gzip.decompress(file.read())))
+        return state_of(json.loads(zlib.decompress(file.read())))
     return None
 
 
@@ -111,9 +109,9 @@ def record(table: Table, snapshot: Snapshot, state: State, *, resumes: bool) -> 
     """Return a new snapshot with ``state`` recorded in it, and the table properties to commit with it."""
     summary, text = dict(state), json.dumps(state)
     if len(text) > _SUMMARY_BYTES_MAX:
-        summary = {_STATE_FILE: table.location_provider().new_metadata_location(f"raylog-state-{uuid4()}.json.gz")}
+        summary = {_STATE_FILE: table.location_provider().new_metadata_location(f"raylog-state-{uuid4()}.zlib")}
         with table.io.new_output(summary[_STATE_FILE]).create(overwrite=True) as file:
-            file.write(gzip.compress(text.encode(), 1))
+            file.write(zlib.compress(text.encode(), 1))
     here, last = position(snapshot), LastCommit.of(table.properties)
     new = LastCommit(snapshot_id=snapshot.snapshot_id, position=here, checksum=_checksum(state), recorded_from=here)
     if last is not None and last.checksum == _checksum(table.properties):
@@ -133,8 +131,6 @@ class Rollback:
     """The state that belongs to the current snapshot. None if unknown."""
     undone_id: int
     """The snapshot to which the table's properties belong."""
-    marker: str = LAST_COMMIT
-    """The property that names that snapshot."""
 
 
 def find_rollback(table: Table) -> Rollback | None:
@@ -168,19 +164,20 @@ class _History:
         return Rollback(state=state, undone_id=last.snapshot_id)
 
     def rollback_of_earlier_release(self) -> Rollback | None:
-        """Find a rollback of a commit that recorded no state, but did record its number in ``BOUNDS_CHECKED``."""
-        checked = self._table.properties.get(BOUNDS_CHECKED)
-        own = next((one for one in self._snapshots.values() if str(one.sequence_number or None) == checked), None)
-        if own is None or has_state(own) or own in self._line():
-            return None
-        while self._read_version():
-            pass
-        checksum, here = _checksum(self._table.properties), position(own)
-        if own.snapshot_id not in self._states or _checksum(self._states[own.snapshot_id]) != checksum:
-            return None  # the user may have reset the offsets
-        last = LastCommit(snapshot_id=own.snapshot_id, position=here, checksum=checksum, recorded_from=here)
-        found = self.rollback_of(last)
-        return found and replace(found, marker=BOUNDS_CHECKED)
+        """Find a rollback of the latest change of the state, unless that change was made by hand."""
+        after, state = self._table.metadata, state_of(self._table.properties)
+        while after.snapshots and (before := self._read_version()) is not None:
+            if state_of(before.properties) == state:
+                after = before
+                continue
+            own = after.current_snapshot()
+            if own is None or has_state(own) or before.snapshot_by_id(own.snapshot_id) is not None:
+                return None
+            here = position(own)
+            return self.rollback_of(
+                LastCommit(snapshot_id=own.snapshot_id, position=here, checksum=_checksum(state), recorded_from=here)
+            )
+        return None
 
     def _line(self) -> list[Snapshot]:
         return list(ancestors(self._snapshots, self._table.metadata.current_snapshot_id))
@@ -209,16 +206,14 @@ class _History:
                 return self._states.get(snapshot.snapshot_id)
         return None
 
-    def _read_version(self) -> bool:
-        """Learn from one more previous metadata file. Return False if there is none."""
-        if (metadata := next(self._versions, None)) is None:
-            return False
-        # pyiceberg erases a snapshot's parent id when the parent expires, so the older copy is the better one.
-        self._snapshots |= {one.snapshot_id: one for one in metadata.snapshots}
-        current = metadata.current_snapshot()
-        if current is not None and metadata.properties.get(BOUNDS_CHECKED) == str(current.sequence_number or None):
-            self._states[current.snapshot_id] = state_of(metadata.properties)
-        return True
+    def _read_version(self) -> TableMetadata | None:
+        """Learn from one more previous metadata file, and return it. Return None if there is none."""
+        if (metadata := next(self._versions, None)) is not None and metadata.snapshots:
+            # pyiceberg erases a snapshot's parent id when the parent expires, so the older copy is the better one.
+            self._snapshots |= {one.snapshot_id: one for one in metadata.snapshots}
+            if (newest := max(metadata.snapshots, key=position)).snapshot_id == metadata.current_snapshot_id:
+                self._states[newest.snapshot_id] = state_of(metadata.properties)
+        return metadata
 
 
 def _summary(snapshot: Snapshot) -> dict[str, str]:

@@ -13,8 +13,7 @@ from pyiceberg.table.snapshots import Operation
 from pyiceberg.utils.concurrent import ExecutorFactory
 
 from raylog.tables.bounds import drop_partial_bounds
-from raylog.tables.history import BOUNDS_CHECKED
-from raylog.tables.topic_table import TopicTable, has_checked_bounds
+from raylog.tables.topic_table import BOUNDS_CHECKED, TopicTable, has_checked_bounds
 from raylog.tables.upserts.snapshots import NewSnapshot
 
 

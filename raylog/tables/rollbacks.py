@@ -6,7 +6,16 @@ Nothing is committed to a table that stops, so that the user can still undo the 
 from collections.abc import Callable, Mapping
 
 from raylog.model.errors import InvalidError, RetryError
-from raylog.tables.history import OFFSETS, Rollback, State, ancestors, find_rollback, recorded_state, state_of
+from raylog.tables.history import (
+    LAST_COMMIT,
+    OFFSETS,
+    Rollback,
+    State,
+    ancestors,
+    find_rollback,
+    recorded_state,
+    state_of,
+)
 from raylog.tables.retry import is_moving, moved_count, removed_count
 from raylog.tables.topic_table import TopicTable
 
@@ -80,7 +89,7 @@ def _stopped(table: TopicTable, rollback: Rollback, cause: str, alternative: str
         remedy = f"make snapshot {rollback.undone_id} current again, for example with Spark's set_current_snapshot"
     alternative = alternative or (
         f"To keep the rollback, without any records that are gone, set the table property {OFFSETS} to each "
-        f'partition\'s highest offset in the table plus one, as in {{"0":42}}, and then remove {rollback.marker}.'
+        f'partition\'s highest offset in the table plus one, as in {{"0":42}}, and remove any {LAST_COMMIT}.'
     )
     name = ".".join(table.table.name())
     return InvalidError(f"The table {name} was rolled back, but {cause}: {remedy}. {alternative}")

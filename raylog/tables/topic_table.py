@@ -36,7 +36,7 @@ from raylog.model.ids import TopicId
 from raylog.tables import history
 from raylog.tables.catalog import is_s3_tables
 from raylog.tables.expiry import SNAPSHOT_AGE, SNAPSHOT_AGE_MS, expire_if_overdue
-from raylog.tables.history import BOUNDS_CHECKED, OFFSETS, State
+from raylog.tables.history import OFFSETS, State
 from raylog.tables.target import Target
 
 if TYPE_CHECKING:
@@ -50,6 +50,8 @@ Identifier = tuple[str, ...]
 MERGE: Final = {"raylog.merge": "true"}
 """The snapshot properties of an overwrite that changes no rows."""
 TIDIED: Final = "raylog.tidied-ms"
+BOUNDS_CHECKED: Final = "raylog.bounds-checked"
+"""The sequence number of the last snapshot whose column bounds are known to be true."""
 _PARTITIONING: Final = "raylog.partitioning"
 """The time unit that was last applied to the partition spec. Any other partition field is the user's."""
 _TIME_UNITS: Final = ("hour", "day", "month", "year")
@@ -350,6 +352,10 @@ class _NoRetryCatalog:
         try:
             return self._catalog.commit_table(table, requirements, tuple(changes))
         except CommitFailedException as error:
+            raise ConflictError(f"The table has changed since it was opened: {error}") from error
+        except ValueError as error:
+            if "older than last sequence number" not in str(error):  # a later snapshot was added and then rolled back
+                raise
             raise ConflictError(f"The table has changed since it was opened: {error}") from error
 
 

@@ -5,6 +5,7 @@ import os
 import pickle
 import subprocess
 import sys
+from contextlib import suppress
 from pathlib import Path
 from random import Random
 
@@ -111,11 +112,14 @@ def test_a_rollback_during_a_round_ends_the_round(catalog, mode, sees_it):
     check_complete(catalog, mode)
 
 
-def test_a_writer_from_before_the_rollback_keeps_the_offsets_right(catalog):
+@pytest.mark.parametrize("version", ["1", "2"])
+def test_a_writer_from_before_the_rollback_keeps_the_offsets_right(catalog, monkeypatch, version):
+    monkeypatch.setitem(topic_table._PROPERTIES, "format-version", version)
     target, sleeper = write(catalog, 2), open_tables(catalog)
     write(catalog, 6)
     make_current(catalog, target)
-    sleeper.tidy(FAR_AWAY_MS)
+    with suppress(RetryError):
+        sleeper.tidy(FAR_AWAY_MS)
     check_complete(catalog)
 
 
