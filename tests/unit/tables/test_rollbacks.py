@@ -15,8 +15,10 @@ import pytest
 pytest.importorskip("pyiceberg")
 
 from raylog.model.errors import InvalidError, RetryError
-from raylog.tables import topic_table
+from raylog.tables import rollbacks, topic_table
+from raylog.tables.topic_table import TopicTable
 from tests.harness.tables import FAR_AWAY_MS, offsets_in, open_tables, records
+from tests.harness.upserts import SAME, UpsertTable
 from tests.released.sources import extract
 from tests.unit.tables import released_writer
 from tests.unit.tables.released_writer import catch_up
@@ -186,6 +188,21 @@ def test_a_rollback_that_would_lose_or_repeat_retried_records_stops_the_table(ca
         expire_elsewhere(catalog, "orders_rejected")
     retried(catalog, 2)
     assert offsets(catalog) == [[0, 1], []]
+
+
+def test_a_rollback_undoes_only_the_later_truncations_and_deletes(catalog):
+    table = UpsertTable(catalog)
+    late = table.put(1, partition=1, a=1)
+    table.commit(table.truncate(), table.put(2, a=2, b="large"))
+    target = table.table.current_snapshot().snapshot_id
+    undone = [table.put(2, a=3, b=SAME), table.delete(2), table.truncate(), table.put(3, a=4)]
+    table.commit(*undone)
+    table.table.manage_snapshots().rollback_to_snapshot(target).commit()
+    rollbacks.resume(TopicTable(table.table), None, lambda *_: "")
+    table.commit(late, undone[0])
+    assert table.rows() == {2: {"a": 3, "b": "large"}}
+    table.commit(*undone[1:])
+    assert table.rows() == {3: {"a": 4}}
 
 
 def test_the_offsets_of_many_partitions_stay_out_of_the_metadata(catalog):
