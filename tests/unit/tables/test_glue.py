@@ -9,9 +9,11 @@ import pytest
 
 pytest.importorskip("pyiceberg")
 
+from raylog.model.settings.topic_config import effective
 from raylog.tables.catalog import open_catalog
+from raylog.tables.topic_tables import TopicTables
 from tests.harness.moto_server import make_moto_server
-from tests.harness.tables import check_catalog, offsets_in, open_tables, records
+from tests.harness.tables import OWNER, check_catalog, records
 
 pytestmark = pytest.mark.long
 
@@ -49,13 +51,13 @@ def test_s3_tables_chooses_the_location(glue: Any, monkeypatch: pytest.MonkeyPat
         storage = {"StorageDescriptor": {"Location": f"s3://raylog/{request['TableInput']['Name']}--table-s3"}}
         return create_table(**request | {"TableInput": request["TableInput"] | storage})
 
-    glue.create_namespace("shop")
+    glue.create_namespace("lake")
     monkeypatch.setattr(
         glue.glue, "get_database", lambda **at: {"Database": get_database(**at)["Database"] | federated}
     )
     monkeypatch.setattr(glue.glue, "create_table", allocating)
-    open_tables(glue).add(records([{"a": 1}]), {0: 1})
-    table = glue.load_table(("shop", "orders"))
+    TopicTables(glue, ("lake",), "ORDERS", OWNER, effective({})).add(records([b"a"]), {0: 1})
+    table = glue.load_table(("lake", "orders"))
     assert table.location() == "s3://raylog/orders--table-s3"
     assert not any(name.startswith("history.expire.") for name in table.properties)
-    assert offsets_in(glue, "orders") == [(0, 0)]
+    assert table.scan().to_arrow()["value"].to_pylist() == [b"a"]
