@@ -27,6 +27,10 @@ NEW_KEY: Final = "_raylog_new_key"
 """For the delete of a key change, the row's next canonical key."""
 LOG_POSITION: Final = "_raylog_log_position"
 """The change's position in the source database's log, if known. It reveals a repeated key change."""
+SOURCE_TABLE: Final = "_raylog_source_table"
+"""The server, database, schema and table that the change comes from, if known."""
+KEY_COLUMNS: Final = "_raylog_key_columns"
+"""A JSON pair: the columns of a database's primary key, and the fields that have values in the events with that key."""
 
 CHANGE_COLUMNS: Final = pa.schema(
     {
@@ -36,5 +40,7 @@ CHANGE_COLUMNS: Final = pa.schema(
         OLD_KEY: pa.binary(),
         NEW_KEY: pa.binary(),
         LOG_POSITION: pa.int64(),
+        SOURCE_TABLE: pa.dictionary(pa.int32(), pa.string()),
+        KEY_COLUMNS: pa.dictionary(pa.int32(), pa.string()),
     }
 )

@@ -4,8 +4,9 @@ import base64
 import hashlib
 import json
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
+from itertools import repeat
 from typing import Any, Final
 from uuid import UUID
 
@@ -13,7 +14,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from raylog.tables.changes import LOG_POSITION, NEW_KEY, OLD_KEY, UNAVAILABLE, Action
+from raylog.tables.changes import KEY_COLUMNS, LOG_POSITION, NEW_KEY, OLD_KEY, SOURCE_TABLE, UNAVAILABLE, Action
 from raylog.tables.fit import Part
 from raylog.tables.keys import Keys
 from raylog.tables.layout import Layout
@@ -33,6 +34,8 @@ _OPERATIONS: Final = ("r", "c", "u", "d", "t")
 _DELETE: Final = _OPERATIONS.index("d")
 _TRUNCATE: Final = _OPERATIONS.index("t")
 _NO_EVENT: Final = -1
+_SOURCE_FIELDS: Final = ("name", "db", "keyspace", "shard", "schema", "table")
+"""The fields of ``source`` that identify a table. ``name`` is the connector's topic prefix."""
 _YEAR_10000_US: Final = 253_402_300_800_000_000
 _NOT_AN_EVENT: Final = (
     "The value is not a Debezium event with 'op' and a row in 'after': remove the connector's ExtractNewRecordState "
@@ -70,6 +73,9 @@ class Events:
         self._emitted_us: Any = np.zeros(count, np.int64)
         self._log_positions: Any = np.zeros(count, np.int64)
         self._unavailable: list[tuple[str, Any]] = []
+        self._source_tables: list[tuple[str, Any]] = []
+        self._with_values: list[tuple[str, Any, pa.Array]] = []
+        """Each field of the rows before and after the events, with the events' positions and its values."""
         for part in envelopes:
             self._unwrap(part, with_deleted_rows)
 
@@ -82,7 +88,12 @@ class Events:
             self._add_rows(part, "before", operations == _DELETE)
         self.misfits |= dict.fromkeys(positions[~has_row & (operations < _DELETE)].tolist(), _NOT_AN_EVENT)
         self._operations[positions] = operations
-        self._log_positions[positions] = _integers(_field(part.values, "source", pa.types.is_struct), "lsn")
+        source = _field(part.values, "source", pa.types.is_struct)
+        self._log_positions[positions] = _integers(source, "lsn")
+        self._source_tables += _source_tables(source, positions)
+        for rows in (_field(part.values, name, pa.types.is_struct) for name in ("before", "after")):
+            if rows.null_count < len(rows):
+                self._with_values += zip(rows.type.names, repeat(positions), rows.flatten())
         for name, unit_us in (("ts_ms", 1_000), ("ts_us", 1)):
             times = _integers(part.values, name)
             is_known = (times > 0) & (times < _YEAR_10000_US // unit_us)
@@ -138,7 +149,17 @@ class Events:
             OLD_KEY: keys.in_header(OLD_KEY_HEADER),
             NEW_KEY: keys.in_header(NEW_KEY_HEADER),
             LOG_POSITION: pa.array(self._log_positions, mask=self._log_positions == 0),
+            SOURCE_TABLE: _labels(self._source_tables, len(self._operations)),
+            KEY_COLUMNS: _labels(self._key_columns(keys), len(self._operations)),
         }
+
+    def _key_columns(self, keys: Keys) -> Iterator[tuple[str, Any]]:
+        for columns, positions in keys.columns():
+            if len(positions):
+                has_key = np.zeros(len(self._operations), bool)
+                has_key[positions] = True
+                fields = {name for name, at, one in self._with_values if (has_key[at] & as_numpy(one.is_valid())).any()}
+                yield json.dumps([columns, sorted(fields)]), positions
 
     def unavailable(self, layout: Layout) -> pa.Array:
         """Return the names of the columns whose values each event lacks, or null if it has all."""
@@ -153,6 +174,28 @@ class Events:
 def _field(struct: pa.StructArray, name: str, has_type: Callable[[pa.DataType], bool]) -> pa.Array:
     variants = (pc.struct_field(struct, [at]) for at in struct.type.get_all_field_indices(name))
     return next((one for one in variants if has_type(one.type)), pa.nulls(len(struct)))
+
+
+def _source_tables(source: pa.Array, positions: Any) -> Iterator[tuple[str, Any]]:
+    """Yield the dotted name of each table in the events' ``source``, with the positions of its events."""
+    if not pa.types.is_struct(source.type):
+        return
+    parts = {name: _field(source, name, pa.types.is_string).cast(pa.string()) for name in _SOURCE_FIELDS}
+    groups = (
+        pa.table({**parts, "at": positions}).group_by(_SOURCE_FIELDS, use_threads=False).aggregate([("at", "list")])
+    )
+    for names, at in zip(groups.select(_SOURCE_FIELDS).to_pylist(), groups["at_list"], strict=True):
+        if name := ".".join(filter(None, names.values())):
+            yield name, at.values.to_numpy()
+
+
+def _labels(groups: Iterable[tuple[str, Any]], count: int) -> pa.Array:
+    """Return a dictionary array with each text at its positions, and null elsewhere."""
+    texts: dict[str, int] = {}
+    codes = np.full(count, -1, np.int32)
+    for text, positions in groups:
+        codes[positions] = texts.setdefault(text, len(texts))
+    return pa.DictionaryArray.from_arrays(pa.array(codes, mask=codes < 0), pa.array(list(texts), pa.string()))
 
 
 def _integers(struct: pa.Array, name: str) -> Any:

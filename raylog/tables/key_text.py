@@ -76,7 +76,7 @@ def plain_text(value: Any) -> bytes:
 def _plain(value: Any, shape: Shape) -> Any:
     if value is None or isinstance(value, bool):
         return value
-    if shape is not ANY and _is_decimal(shape):
+    if shape is not ANY and is_decimal(shape):
         return orjson.Fragment(f"{_decimal(value, shape).normalize(_EXACT):f}")
     match value:
         case int():
@@ -94,7 +94,7 @@ def _plain(value: Any, shape: Shape) -> Any:
     return str(value)
 
 
-def _is_decimal(shape: Shape) -> bool:
+def is_decimal(shape: Shape) -> bool:
     if shape.encoding in (DECIMAL, VARIABLE_DECIMAL):
         return True
     if shape.fields is not None:  # confluent.type.Decimal

@@ -16,6 +16,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from raylog.model.errors import InvalidError
+from raylog.tables.key_columns import RAW, KeyColumns, grouped
 from raylog.tables.key_fields import KeyField, fields_of
 from raylog.tables.key_text import UNREADABLE, key_text, parse_key, parse_text, plain_text
 from raylog.tables.layout import KeyFields
@@ -62,12 +63,16 @@ class Keys:
         self._shapes: Any = np.full(len(records), ANY, object)
         self._type_names: Any = np.full(len(records), b"", object)
         self._typed: list[_Typed] = []
+        self._declared: list[tuple[Any, Shape]] = []
+        """The positions and the shape of the keys of each schema."""
+        self._canonical: pa.Array | None = None
 
     def decode_envelopes(self) -> None:
         for envelope, positions, payloads in payloads_of(self._keys):
             fields = (envelope.shape.fields or {}).values()
             if fields and all(field.encoding in _PLAIN_ENCODINGS for field in fields):
                 _set_flat(self._texts, positions, payloads)
+                self._declared.append((positions, envelope.shape))
         by_shape: dict[int, list[int]] = {}
         for position, key in _where(self._keys, _matches(self._keys, _ENVELOPE) & ~self._texts.astype(bool)):
             with suppress(*UNREADABLE):
@@ -76,6 +81,7 @@ class Keys:
                     self._texts[position], self._shapes[position] = key_text(value, shape), shape
                     by_shape.setdefault(id(shape), []).append(position)
         for each in by_shape.values():
+            self._declared.append((np.array(each), self._shapes[each[0]]))
             if (type_ := self._shapes[each[0]].column_type) is not None:
                 self._typed.append(_Typed(np.array(each), type_))
 
@@ -113,6 +119,7 @@ class Keys:
             shape, is_record = of_avro_schema(writer.schema, writer.named), bool(writer.schema["name"])
         shape = with_column(shape, writer.fields)
         self._shapes[group.positions] = shape
+        self._declared.append((group.positions, shape))
         if is_record and not self._has_one_type:
             name = getattr(writer, "name", "")
             self._type_names[group.positions] = name.encode()
@@ -145,7 +152,17 @@ class Keys:
         _set_flat(texts, np.flatnonzero(is_object), self._keys.filter(is_object))
         for position, key in _where(self._keys, is_object & ~texts.astype(bool)):
             texts[position] = _json_text(key, ANY)
-        return pc.coalesce(self._sortable(pa.array(texts, pa.binary())), _joined(b"b", self._keys)), known
+        self._canonical = pa.array(texts, pa.binary())
+        return pc.coalesce(self._sortable(self._canonical), _joined(b"b", self._keys)), known
+
+    def columns(self) -> Iterator[tuple[KeyColumns, Any]]:
+        """Yield the columns of the keys, each time with the positions that have them. Call ``canonical`` first."""
+        assert self._canonical is not None
+        is_left = as_numpy(self._canonical.is_valid()).copy()
+        yield RAW, np.flatnonzero(as_numpy(self._keys.is_valid()) & ~is_left)
+        for positions, shape in (*self._declared, (np.arange(len(is_left)), ANY)):
+            yield from grouped(self._canonical, positions[is_left[positions]], shape)
+            is_left[positions] = False
 
     def in_header(self, name: str) -> pa.Array:
         """Return the canonical form of the JSON key in a header. It has the types of the record's own key."""

@@ -12,6 +12,8 @@ from pyiceberg.manifest import ManifestContent
 
 from raylog.model.tables import TableOutcome
 from raylog.tables.topic_table import TopicTable
+from raylog.tables.upserts.missing_values import missing_values
+from raylog.tables.upserts.source_tables import unchecked_truncation
 
 if TYPE_CHECKING:
     from pyiceberg.table import Table
@@ -19,11 +21,14 @@ if TYPE_CHECKING:
 
 def outcome_of(main: TopicTable, rejected: TopicTable | None, *, is_behind: bool = False) -> TableOutcome:
     """Describe a topic's tables as of their last commits. If there are rejected records, this reads a few files."""
+    missing = tuple(missing_values(main))
     outcome = TableOutcome(
         is_behind=is_behind,
         size_bytes=main.size_bytes + (0 if rejected is None else rejected.size_bytes),
         offsets=dict(main.offsets),
         rejected_records=0,
+        # A partition that lags may still supply the values.
+        warnings=None if missing and is_behind else (*missing, *unchecked_truncation(main)),
     )
     try:
         if rejected is not None and (number := _row_count(rejected.table)):

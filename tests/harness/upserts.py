@@ -13,7 +13,7 @@ from raylog.tables.topic_table import TopicTable
 from raylog.tables.upserts import journal
 from raylog.tables.upserts.mode import Upserts, set_mode
 from raylog.tables.upserts.snapshots import Files
-from raylog.tables.upserts.versions import MARKS, ORDER
+from raylog.tables.upserts.versions import ORDER
 from tests.harness.tables import OWNER, duckdb_with_iceberg
 
 SAME = object()
@@ -69,7 +69,7 @@ class UpsertTable:
         """Write each list of changes as one task would, and return a function that commits them together."""
         mode, table = self.open()
         columns = [field.with_nullable(True) for field in table.table.schema().as_arrow()]
-        schema = pa.schema([*columns, *map(CHANGE_COLUMNS.field, MARKS.names)])
+        schema = pa.schema([*columns, *(field for field in CHANGE_COLUMNS if field.name != ROW_KEY)])
         staged = [one for part in portions for one in mode.write(table.target, pa.Table.from_pylist(part, schema))]
         offsets = dict(table.offsets)
         for change in (change for part in portions for change in part):

@@ -7,4 +7,7 @@
 4. ``snapshots`` commits the files, and ``compaction`` keeps them few.
 
 ``parquet`` reads and writes the files.
+
+Before step 2, ``primary_key`` and ``source_tables`` stop a database mirror that the changes would make wrong.
+``missing_values`` reports the values that step 2 could not supply. All three remember changes by their ``places``.
 """

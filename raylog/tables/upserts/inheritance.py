@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 import pyarrow as pa
 
 from raylog.tables.changes import Action
+from raylog.tables.upserts.places import Place
 from raylog.tables.upserts.versions import Origin
 
 _PROVISIONAL_VERSIONS_MAX: Final = 100
@@ -41,6 +42,10 @@ class Version(NamedTuple):
     @property
     def record(self) -> tuple[bytes, int, int]:
         return self.key, self.partition, self.offset
+
+    @property
+    def place(self) -> Place:
+        return self.timestamp, self.partition, self.offset
 
 
 def as_versions(table: pa.Table) -> list[Version]:

@@ -16,14 +16,19 @@ from raylog.model.errors import InvalidError
 from raylog.model.settings.topic_config import FROM_REGISTRY, TopicConfig
 from raylog.tables.changes import ROW_KEY
 from raylog.tables.portions import Write
+from raylog.tables.remedies import NEW_TABLE
 from raylog.tables.tasks import IN_PROCESS, Tasks, results
 from raylog.tables.topic_table import ConflictError, TopicTable
 from raylog.tables.upserts import journal
 from raylog.tables.upserts.compaction import compact
 from raylog.tables.upserts.deleting import delete
+from raylog.tables.upserts.missing_values import missing_after, missing_in
 from raylog.tables.upserts.parquet import WRITE_PROPERTIES
+from raylog.tables.upserts.places import merged, still_committed
+from raylog.tables.upserts.primary_key import check_key
 from raylog.tables.upserts.resolving import Resolved, Resolver
 from raylog.tables.upserts.snapshots import Delta, Files, LiveFile, committing, expire
+from raylog.tables.upserts.source_tables import check_truncations
 from raylog.tables.upserts.staging import Staged, stage
 from raylog.tables.upserts.versions import KeyRange, Origin, Source, Truncations
 
@@ -52,7 +57,7 @@ def set_mode(table: TopicTable, mode: str) -> None:
     if table.offsets:
         raise InvalidError(
             f"The table {'.'.join(table.table.name())} was written with raylog.table.mode={present}: restore that "
-            "setting, or rename the table, and Raylog starts a new one from the topic's oldest record."
+            f"setting, or {NEW_TABLE}"
         )
     with table.fencing() as change, change.update_schema(allow_incompatible_changes=True) as schema:
         if mode == "append":
@@ -72,7 +77,7 @@ def _set_key_form(table: TopicTable, form: str) -> None:
     if present and table.size_bytes:
         raise InvalidError(
             f"The keys of the table {'.'.join(table.table.name())} were decoded with {present}: restore those "
-            "settings, or rename the table, and Raylog starts a new one from the topic's oldest record."
+            f"settings, or {NEW_TABLE}"
         )
     with table.fencing() as change:
         change.set_properties({_KEY_FORM: form})
@@ -106,6 +111,13 @@ class Upserts:
         journal.prepare(self._journal, table)
 
     def commit(self, table: TopicTable, outputs: Sequence[Staged], offsets: Mapping[int, int], tasks: Tasks) -> None:
+        try:
+            properties = _check_mirror(table, outputs) if self._is_debezium else {}
+        except InvalidError:
+            with suppress(OSError):  # every round stages the records again
+                self.discard(table, outputs)
+            raise
+        table.next_properties |= properties
         # Another engine's commit may have moved rows, so only the staged files can be used again.
         for conflicts in range(_CONFLICTS_MAX + 1):
             try:
@@ -144,6 +156,7 @@ class Upserts:
             truncations=truncations,
             is_debezium=self._is_debezium,
             offsets=committed,
+            missing=missing_in(table),
         )
         resolved = _resolve(resolver, staged, tasks)
 
@@ -164,6 +177,8 @@ class Upserts:
             files.change(transaction, delta)
             if truncating:
                 transaction.set_properties({_TRUNCATIONS: json.dumps(truncations)})
+            if missing := missing_after(resolver.missing, (one.missing for one in resolved), truncations):
+                transaction.set_properties(missing)
         return {one.path for one in changes} | {one.path for one in new} & delta.removed
 
     def _groups(self, files: Iterable[LiveFile]) -> Iterator[list[LiveFile]]:
@@ -199,10 +214,16 @@ def _sources(files: Iterable[LiveFile], origin: Origin, table: TopicTable) -> li
 def _truncations(table: TopicTable, staged: Iterable[Staged]) -> Truncations:
     """Return the table's truncations with the new ones. Those that a reset of its offsets has undone are left out."""
     stored = json.loads(table.table.properties.get(_TRUNCATIONS, "{}"))
-    last = {int(each): tuple(at) for each, at in stored.items() if at[0] < table.offsets.get(int(each), 0)}
-    for partition, at in (pair for one in staged for pair in one.truncations.items()):
-        last[partition] = max(tuple(at), last.get(partition, ()))
-    return last
+    return merged([still_committed(stored, table.offsets), *(one.truncations for one in staged)])
+
+
+def _check_mirror(table: TopicTable, staged: Sequence[Staged]) -> dict[str, str]:
+    """Return what a mirror must remember of the staged changes. Raises InvalidError if they would make it wrong."""
+    files, truncations = Files(table.table).live, _truncations(table, staged)
+    rows = [each for one in staged for each in one.source_rows]
+    new = [each for one in staged for each in one.source_truncations]
+    sources = check_truncations(table, rows, new, truncations, has_rows=bool(files))
+    return sources | check_key(table, files, [each for one in staged for each in one.keys], truncations)
 
 
 def _resolve(resolver: Resolver, staged: Sequence[Staged], tasks: Tasks) -> list[Resolved]:

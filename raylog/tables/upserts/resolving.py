@@ -18,6 +18,7 @@ from raylog.tables.changes import ACTION, NEW_KEY, OLD_KEY, ROW_KEY, UNAVAILABLE
 from raylog.tables.target import Target
 from raylog.tables.upserts import journal
 from raylog.tables.upserts.inheritance import Histories, Lineage, Version, as_versions, follow_key_changes
+from raylog.tables.upserts.missing_values import ROWS_MAX, Missing
 from raylog.tables.upserts.parquet import field_id, reading, write_rows
 from raylog.tables.upserts.versions import (
     KeyRange,
@@ -48,6 +49,8 @@ class Resolved:
     journal_files: list[DataFile] = field(default_factory=list)
     linked: list[bytes] = field(default_factory=list)
     """The keys that are left to ``resolve_linked``."""
+    missing: Missing = field(default_factory=dict)
+    """The rows that lack values, and without columns those that no longer do."""
 
 
 class _TooLargeError(Exception):
@@ -64,6 +67,8 @@ class Resolver:
     """Whether the topic's changes can lack values, and a tombstone follows each delete."""
     offsets: pa.Table
     """The table's committed ``offset`` for each ``partition``."""
+    missing: Missing = field(default_factory=dict)
+    """The table's rows that are known to lack values."""
 
     def resolve_range(self, keys: KeyRange) -> Resolved:
         new = find(self.target.io, self.sources, keys, [Origin.NEW])
@@ -71,8 +76,13 @@ class Resolver:
         is_latest = latest(versions, self.truncations)
         linked = _linked_keys(versions)
         resolved = Resolved(superseded=self._places(versions.filter(~is_latest)), linked=linked.to_pylist())
-        is_delete = (numbers(versions, "origin") == Origin.NEW) & (numbers(versions, ACTION) == Action.DELETE)
+        origins = numbers(versions, "origin")
+        is_delete = (origins == Origin.NEW) & (numbers(versions, ACTION) == Action.DELETE)
         resolved.journal_files += self._write_journal(versions.filter(is_latest & is_delete))
+        if self.missing:
+            was_lacking = _has_key(versions, pa.array(self.missing, pa.large_binary()))
+            for one in as_versions(versions.filter(was_lacking & ~is_latest & (origins == Origin.TABLE))):
+                resolved.missing[one.key] = one.place, []
         lacking = versions[ROW_KEY].filter(versions[UNAVAILABLE].is_valid())
         has_moved = self.is_debezium and _in_several_partitions(versions)
         inherits = (_has_key(versions, lacking) | has_moved) & ~_has_key(versions, linked)
@@ -137,6 +147,9 @@ class Resolver:
             lineage = histories.lineage(winner)
             if lineage.versions[0].unavailable:
                 lineages.append(lineage)
+                columns = self._missing(lineage)
+                if winner.key in self.missing or (columns and len(resolved.missing) < len(self.missing) + ROWS_MAX):
+                    resolved.missing[winner.key] = winner.place, columns
                 # A row that is already in the journal is rebuilt from there, so its lineage must stay complete.
                 if lineage.is_provisional or winner.origin == Origin.TABLE:
                     kept += histories.supporting(lineage)
@@ -145,6 +158,16 @@ class Resolver:
         entries = {(one.source, one.position): one for one in kept if one.origin != Origin.JOURNAL}
         resolved.files += _in_parts(self._write_rows, lineages)
         resolved.journal_files += _in_parts(self._write_copies, list(entries.values()))
+
+    def _missing(self, lineage: Lineage) -> list[int]:
+        """Return the columns that have no donor, or whose donor is a row that lacks the value itself."""
+
+        def lacks(donor: Version | None, column: int) -> bool:
+            if donor is None:
+                return True
+            return donor.origin == Origin.TABLE and donor.key in self.missing and column in self.missing[donor.key][1]
+
+        return [column for column in lineage.versions[0].unavailable or () if lacks(lineage.donors.get(column), column)]
 
     def _write_rows(self, lineages: Sequence[Lineage]) -> list[DataFile]:
         schema = self.target.metadata.schema().as_arrow()

@@ -4,6 +4,7 @@ Complete rows go straight to data files, so most rows are written only once. Del
 temporary *changes file*, which is never committed.
 """
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final, cast
 
@@ -13,9 +14,12 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 from pyiceberg.manifest import DataFile
 
-from raylog.tables.changes import ACTION, NEW_KEY, ROW_KEY, UNAVAILABLE, Action
+from raylog.tables.changes import ACTION, KEY_COLUMNS, NEW_KEY, ROW_KEY, SOURCE_TABLE, UNAVAILABLE, Action
 from raylog.tables.target import Target
 from raylog.tables.upserts.parquet import ROW_GROUP_ROWS, field_id, new_output, with_id, write_rows
+from raylog.tables.upserts.places import last_truncations
+from raylog.tables.upserts.primary_key import Sighting, sightings
+from raylog.tables.upserts.source_tables import SourceRows, SourceTruncations, source_rows, source_truncations
 from raylog.tables.upserts.versions import (
     MARKS,
     Origin,
@@ -41,16 +45,18 @@ class Staged:
     """The number of changes in the files."""
     samples: list[bytes]
     """Evenly spaced keys, from which the committer chooses key ranges."""
+    keys: Sequence[Sighting] = ()
+    source_rows: Sequence[SourceRows] = ()
+    source_truncations: Sequence[SourceTruncations] = ()
 
 
 def stage(target: Target, changes: pa.Table) -> list[Staged]:
     """Write ``changes``, which have the table's columns and ``CHANGE_COLUMNS``."""
     is_truncation = numbers(changes, ACTION) == Action.TRUNCATE
-    truncations = {}
+    facts = changes.select(["timestamp", "partition", "offset", SOURCE_TABLE, KEY_COLUMNS])
+    is_upsert = numbers(changes, ACTION) == Action.UPSERT
+    changes = changes.drop_columns([SOURCE_TABLE, KEY_COLUMNS])
     if is_truncation.any():
-        found = changes.filter(is_truncation).sort_by("offset")
-        places = zip(*(numbers(found, name).tolist() for name in ("partition", "offset", "timestamp")), strict=True)
-        truncations = {partition: (offset, timestamp) for partition, offset, timestamp in places}
         changes = changes.filter(~is_truncation)
     lacks_values = pc.list_value_length(changes[UNAVAILABLE]).fill_null(0).to_numpy() > 0
     needed = _needed(changes, lacks_values)
@@ -58,9 +64,12 @@ def stage(target: Target, changes: pa.Table) -> list[Staged]:
     staged = Staged(
         files=write_rows(target, changes.drop_columns(MARKS.names).take(needed[is_row])),
         changes=None if is_row.all() else _write_changes(target, changes.take(needed[~is_row])),
-        truncations=truncations,
+        truncations=last_truncations(facts.filter(is_truncation)),
         count=len(needed),
         samples=changes[ROW_KEY].take(needed[:: len(needed) // _SAMPLES + 1]).to_pylist(),
+        keys=list(sightings(facts.filter(~is_truncation))),
+        source_rows=list(source_rows(facts.filter(is_upsert))),
+        source_truncations=list(source_truncations(facts.filter(is_truncation))),
     )
     return [staged]
 
