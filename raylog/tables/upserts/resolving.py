@@ -7,6 +7,7 @@ afterwards, in one further task.
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence, Set
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final, TypeVar, cast
 
 import numpy as np
@@ -147,29 +148,36 @@ class Resolver:
             lineage = histories.lineage(winner)
             if lineage.versions[0].unavailable:
                 lineages.append(lineage)
-                columns = self._missing(lineage)
-                if winner.key in self.missing or (columns and len(resolved.missing) < len(self.missing) + ROWS_MAX):
-                    resolved.missing[winner.key] = winner.place, columns
                 # A row that is already in the journal is rebuilt from there, so its lineage must stay complete.
                 if lineage.is_provisional or winner.origin == Origin.TABLE:
                     kept += histories.supporting(lineage)
                 if winner.origin == Origin.TABLE:
                     resolved.superseded.append((self.sources[winner.source].path, np.array([winner.position])))
         entries = {(one.source, one.position): one for one in kept if one.origin != Origin.JOURNAL}
-        resolved.files += _in_parts(self._write_rows, lineages)
+        resolved.files += _in_parts(partial(self._write_rows, resolved), lineages)
         resolved.journal_files += _in_parts(self._write_copies, list(entries.values()))
 
-    def _missing(self, lineage: Lineage) -> list[int]:
-        """Return the columns that have no donor, or whose donor is a row that lacks the value itself."""
+    def _note_missing(self, lineages: Sequence[Lineage], rows: pa.Table, resolved: Resolved) -> None:
+        """Note the rows that still lack values after inheriting. A sibling column counts with its field's first one."""
+        has_value: dict[int, np.ndarray] = {}
+        wanted = {column for one in lineages for column in one.versions[0].unavailable or ()}
+        for family in self.target.layout.root.families():
+            if (number := field_id(rows.field(family[0].name))) in wanted:
+                has_value[number] = np.any([rows[one.name].is_valid().to_numpy() for one in family], axis=0)
+        for at, lineage in enumerate(lineages):
+            row = lineage.versions[0]
+            nulls = [column for column in row.unavailable or () if column in has_value and not has_value[column][at]]
+            columns = [column for column in nulls if not self._has_real_null(lineage.donors.get(column), column)]
+            if row.key in self.missing or (columns and len(resolved.missing) < len(self.missing) + ROWS_MAX):
+                resolved.missing[row.key] = row.place, columns
 
-        def lacks(donor: Version | None, column: int) -> bool:
-            if donor is None:
-                return True
-            return donor.origin == Origin.TABLE and donor.key in self.missing and column in self.missing[donor.key][1]
+    def _has_real_null(self, donor: Version | None, column: int) -> bool:
+        """Return whether a donor's null is known to be the source's. Oracle also omits an unchanged null."""
+        if donor is None or donor.origin == Origin.JOURNAL:
+            return False
+        return donor.origin == Origin.NEW or donor.key not in self.missing or column not in self.missing[donor.key][1]
 
-        return [column for column in lineage.versions[0].unavailable or () if lacks(lineage.donors.get(column), column)]
-
-    def _write_rows(self, lineages: Sequence[Lineage]) -> list[DataFile]:
+    def _write_rows(self, resolved: Resolved, lineages: Sequence[Lineage]) -> list[DataFile]:
         schema = self.target.metadata.schema().as_arrow()
         rows = self._fetch([one.versions[0] for one in lineages], schema)
         inherited = {column for one in lineages for column in one.donors}
@@ -178,6 +186,7 @@ class Resolver:
             if (number := field_id(schema.field(place.sibling_of or column.name))) in inherited:
                 donors = [one.donors.get(number, one.versions[0]) for one in lineages]
                 rows = rows.set_column(index, column, self._fetch(donors, pa.schema([column]), rows.nbytes)[0])
+        self._note_missing(lineages, rows, resolved)
         return write_rows(self.target, rows)
 
     def _write_copies(self, versions: Sequence[Version]) -> list[DataFile]:

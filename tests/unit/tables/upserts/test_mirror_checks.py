@@ -259,6 +259,7 @@ def plain(**key):
 
 
 _DAY, _MS, _US = (f"io.debezium.time.{name}" for name in ("Date", "Timestamp", "MicroTimestamp"))
+_DECIMAL = "org.apache.kafka.connect.data.Decimal"
 _WITH_BYTES = "int32 id = 1; bytes b = 2; double d = 3;"
 
 
@@ -267,7 +268,7 @@ _WITH_BYTES = "int32 id = 1; bytes b = 2; double d = 3;"
     [
         (connect(1, "int32"), connect(1, "int64"), True),
         (connect(1, "int32"), plain(id=1), True),
-        (connect(1, "int32"), connect("ZA==", "bytes", "org.apache.kafka.connect.data.Decimal", parameters={"scale": "2"}), True),
+        (connect(1, "int32"), connect("ZA==", "bytes", _DECIMAL, parameters={"scale": "2"}), True),
         (connect(1, "int64", _MS), connect(1_000, "int64", _US), True),
         (connect("a", "string"), connect("a", "string", "io.debezium.data.Uuid"), True),
         (connect(1, "int32"), connect("1", "string"), False),
@@ -292,7 +293,7 @@ _WITH_BYTES = "int32 id = 1; bytes b = 2; double d = 3;"
         (protobuf("int32 a = 1;", b"\x08\x01"), protobuf("int32 a = 1; int32 b = 2;", b"\x08\x01"), False),
         (protobuf("int32 id = 1;", b"\x08\x01"), protobuf("string id = 1;", b"\x0a\x011"), False),
     ],
-)  # fmt: skip
+)
 def test_a_key_continues_exactly_if_its_canonical_form_does(old, new, is_same):
     (first, second), (before, after) = described(old, new)
     assert (first == second, continued(before, after) is not None) == (is_same, is_same)
