@@ -7,6 +7,7 @@ afterwards, in one further task.
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence, Set
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final, TypeVar, cast
 
 import numpy as np
@@ -18,6 +19,7 @@ from raylog.tables.changes import ACTION, NEW_KEY, OLD_KEY, ROW_KEY, UNAVAILABLE
 from raylog.tables.target import Target
 from raylog.tables.upserts import journal
 from raylog.tables.upserts.inheritance import Histories, Lineage, Version, as_versions, follow_key_changes
+from raylog.tables.upserts.missing_values import ROWS_MAX, Missing
 from raylog.tables.upserts.parquet import field_id, reading, write_rows
 from raylog.tables.upserts.versions import (
     KeyRange,
@@ -48,6 +50,8 @@ class Resolved:
     journal_files: list[DataFile] = field(default_factory=list)
     linked: list[bytes] = field(default_factory=list)
     """The keys that are left to ``resolve_linked``."""
+    missing: Missing = field(default_factory=dict)
+    """The rows that lack values, and without columns those that no longer do."""
 
 
 class _TooLargeError(Exception):
@@ -64,6 +68,8 @@ class Resolver:
     """Whether the topic's changes can lack values, and a tombstone follows each delete."""
     offsets: pa.Table
     """The table's committed ``offset`` for each ``partition``."""
+    missing: Missing = field(default_factory=dict)
+    """The table's rows that are known to lack values."""
 
     def resolve_range(self, keys: KeyRange) -> Resolved:
         new = find(self.target.io, self.sources, keys, [Origin.NEW])
@@ -71,8 +77,13 @@ class Resolver:
         is_latest = latest(versions, self.truncations)
         linked = _linked_keys(versions)
         resolved = Resolved(superseded=self._places(versions.filter(~is_latest)), linked=linked.to_pylist())
-        is_delete = (numbers(versions, "origin") == Origin.NEW) & (numbers(versions, ACTION) == Action.DELETE)
+        origins = numbers(versions, "origin")
+        is_delete = (origins == Origin.NEW) & (numbers(versions, ACTION) == Action.DELETE)
         resolved.journal_files += self._write_journal(versions.filter(is_latest & is_delete))
+        if self.missing:
+            was_lacking = _has_key(versions, pa.array(self.missing, pa.large_binary()))
+            for one in as_versions(versions.filter(was_lacking & ~is_latest & (origins == Origin.TABLE))):
+                resolved.missing[one.key] = one.place, []
         lacking = versions[ROW_KEY].filter(versions[UNAVAILABLE].is_valid())
         has_moved = self.is_debezium and _in_several_partitions(versions)
         inherits = (_has_key(versions, lacking) | has_moved) & ~_has_key(versions, linked)
@@ -143,10 +154,30 @@ class Resolver:
                 if winner.origin == Origin.TABLE:
                     resolved.superseded.append((self.sources[winner.source].path, np.array([winner.position])))
         entries = {(one.source, one.position): one for one in kept if one.origin != Origin.JOURNAL}
-        resolved.files += _in_parts(self._write_rows, lineages)
+        resolved.files += _in_parts(partial(self._write_rows, resolved), lineages)
         resolved.journal_files += _in_parts(self._write_copies, list(entries.values()))
 
-    def _write_rows(self, lineages: Sequence[Lineage]) -> list[DataFile]:
+    def _note_missing(self, lineages: Sequence[Lineage], rows: pa.Table, resolved: Resolved) -> None:
+        """Note the rows that still lack values after inheriting. A sibling column counts with its field's first one."""
+        has_value: dict[int, np.ndarray] = {}
+        wanted = {column for one in lineages for column in one.versions[0].unavailable or ()}
+        for family in self.target.layout.root.families():
+            if (number := field_id(rows.field(family[0].name))) in wanted:
+                has_value[number] = np.any([rows[one.name].is_valid().to_numpy() for one in family], axis=0)
+        for at, lineage in enumerate(lineages):
+            row = lineage.versions[0]
+            nulls = [column for column in row.unavailable or () if column in has_value and not has_value[column][at]]
+            columns = [column for column in nulls if not self._has_real_null(lineage.donors.get(column), column)]
+            if row.key in self.missing or (columns and len(resolved.missing) < len(self.missing) + ROWS_MAX):
+                resolved.missing[row.key] = row.place, columns
+
+    def _has_real_null(self, donor: Version | None, column: int) -> bool:
+        """Return whether a donor's null is known to be the source's. Oracle also omits an unchanged null."""
+        if donor is None or donor.origin == Origin.JOURNAL:
+            return False
+        return donor.origin == Origin.NEW or donor.key not in self.missing or column not in self.missing[donor.key][1]
+
+    def _write_rows(self, resolved: Resolved, lineages: Sequence[Lineage]) -> list[DataFile]:
         schema = self.target.metadata.schema().as_arrow()
         rows = self._fetch([one.versions[0] for one in lineages], schema)
         inherited = {column for one in lineages for column in one.donors}
@@ -155,6 +186,7 @@ class Resolver:
             if (number := field_id(schema.field(place.sibling_of or column.name))) in inherited:
                 donors = [one.donors.get(number, one.versions[0]) for one in lineages]
                 rows = rows.set_column(index, column, self._fetch(donors, pa.schema([column]), rows.nbytes)[0])
+        self._note_missing(lineages, rows, resolved)
         return write_rows(self.target, rows)
 
     def _write_copies(self, versions: Sequence[Version]) -> list[DataFile]:
