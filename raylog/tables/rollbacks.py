@@ -16,6 +16,7 @@ from raylog.tables.history import (
     recorded_state,
     state_of,
 )
+from raylog.tables.remedies import NEW_TABLE
 from raylog.tables.retry import is_moving, moved_count, removed_count
 from raylog.tables.topic_table import TopicTable
 
@@ -81,15 +82,12 @@ def _before_retry(rejected: TopicTable, main: TopicTable, moved: int) -> tuple[i
 
 def _stopped(table: TopicTable, rollback: Rollback, cause: str, alternative: str = "") -> InvalidError:
     if table.table.snapshot_by_id(rollback.undone_id) is None:
-        remedy = (
-            "rename the table, and Raylog starts a new one from the topic's oldest record. Keep the old table for its "
-            "earlier rows, or have the source send them again, as with a new Debezium snapshot"
-        )
+        remedy = NEW_TABLE
     else:
-        remedy = f"make snapshot {rollback.undone_id} current again, for example with Spark's set_current_snapshot"
+        remedy = f"make snapshot {rollback.undone_id} current again, for example with Spark's set_current_snapshot."
     alternative = alternative or (
         f"To keep the rollback, without any records that are gone, set the table property {OFFSETS} to each "
         f'partition\'s highest offset in the table plus one, as in {{"0":42}}, and remove any {LAST_COMMIT}.'
     )
     name = ".".join(table.table.name())
-    return InvalidError(f"The table {name} was rolled back, but {cause}: {remedy}. {alternative}")
+    return InvalidError(f"The table {name} was rolled back, but {cause}: {remedy} {alternative}")

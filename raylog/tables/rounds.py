@@ -32,6 +32,7 @@ from raylog.tables.catch_up import CatchUp
 from raylog.tables.gaps import Gaps, missing_since
 from raylog.tables.planner import partition_of
 from raylog.tables.records import Read, read_blocking
+from raylog.tables.remedies import NEW_TABLE
 from raylog.tables.reports import outcome_of
 from raylog.tables.stored_schemas import read_schemas
 from raylog.tables.tasks import IN_PROCESS, CrashedError, Tasks
@@ -146,7 +147,7 @@ class TableRound:
                     raise RetryError("Another writer has advanced the table since the bucket was read.")
                 raise InvalidError(
                     f"The table is at offset {offset} of partition {number}, which ends at {end_offset}: use another "
-                    "catalog namespace if this cluster is a copy, or rename the table to start a new one."
+                    f"catalog namespace if this cluster is a copy, or {NEW_TABLE}"
                 )
 
     def _record_gaps(self, topic: TopicState, tables: TopicTables) -> Gaps:

@@ -37,6 +37,7 @@ from raylog.tables import history
 from raylog.tables.catalog import is_s3_tables
 from raylog.tables.expiry import SNAPSHOT_AGE, SNAPSHOT_AGE_MS, expire_if_overdue
 from raylog.tables.history import OFFSETS, State
+from raylog.tables.remedies import NEW_TABLE
 from raylog.tables.target import Target
 
 if TYPE_CHECKING:
@@ -99,7 +100,7 @@ class TopicTable:
         if (version := table.metadata.format_version) > _FORMAT_VERSION_MAX:
             raise InvalidError(
                 f"The table {'.'.join(table.name())} has Iceberg format version {version}, but Raylog writes only "
-                "versions 1 and 2: rename the table, and Raylog starts a new one from the topic's oldest record."
+                f"versions 1 and 2: {NEW_TABLE}"
             )
         self.table = table
         self._catalog = table.catalog = _NoRetryCatalog(table.catalog)

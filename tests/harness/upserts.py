@@ -8,6 +8,7 @@ import pyarrow as pa
 
 from raylog.model.settings.topic_config import effective
 from raylog.tables.changes import ACTION, CHANGE_COLUMNS, NEW_KEY, OLD_KEY, ROW_KEY, UNAVAILABLE, Action
+from raylog.tables.maintenance import begin_if_due
 from raylog.tables.tasks import IN_PROCESS
 from raylog.tables.topic_table import TopicTable
 from raylog.tables.upserts import journal
@@ -81,7 +82,8 @@ class UpsertTable:
 
     def tidy(self, now_ms):
         mode, table = self.open()
-        mode.tidy(table, now_ms, self.tasks)
+        if begin_if_due(table, now_ms):
+            mode.tidy(table, now_ms, self.tasks)
 
     @property
     def table(self):

@@ -13,7 +13,7 @@ from raylog.tables.tasks import IN_PROCESS, Tasks, results
 from raylog.tables.topic_table import TopicTable
 from raylog.tables.upserts.deleting import delete, rewrite
 from raylog.tables.upserts.parquet import FILE_ROWS, leaf_count
-from raylog.tables.upserts.snapshots import Delta, Files, LiveFile, committing
+from raylog.tables.upserts.snapshots import Delta, Files, LiveFile
 
 _DELETED_MAX: Final = 0.3
 """The share of deleted rows above which a file is rewritten."""
@@ -51,7 +51,7 @@ def compact(table: TopicTable, tasks: Tasks, changes: int, *, copies: bool = Fal
     size = sum(one.file.file_size_in_bytes for group in (foreign, *groups) for one in group)
     delta = Delta().include(results(tasks if size > _IN_PROCESS_BYTES else IN_PROCESS, works))
     if works or files.obsolete_deletes(delta):
-        with committing(table, {}) as transaction:
+        with table.committing({}) as transaction:
             files.change(transaction, delta, keeps_rows=True)
 
 

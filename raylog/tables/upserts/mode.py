@@ -27,7 +27,7 @@ from raylog.tables.upserts.parquet import WRITE_PROPERTIES
 from raylog.tables.upserts.places import merged, still_committed
 from raylog.tables.upserts.primary_key import check_key
 from raylog.tables.upserts.resolving import Resolved, Resolver
-from raylog.tables.upserts.snapshots import Delta, Files, LiveFile, committing, expire
+from raylog.tables.upserts.snapshots import Delta, Files, LiveFile
 from raylog.tables.upserts.source_tables import check_truncations
 from raylog.tables.upserts.staging import Staged, stage
 from raylog.tables.upserts.versions import KeyRange, Origin, Source, Truncations
@@ -173,7 +173,7 @@ class Upserts:
         delta.include(results(tasks if len(works) > 1 else IN_PROCESS, works))
 
         journal.append(self._journal, journal_files, [file for one in resolved for file in one.journal_files], tasks)
-        with committing(table, offsets) as transaction:
+        with table.committing(offsets) as transaction:
             files.change(transaction, delta)
             if truncating:
                 transaction.set_properties({_TRUNCATIONS: json.dumps(truncations)})
@@ -202,7 +202,6 @@ class Upserts:
 
     def tidy(self, table: TopicTable, now_ms: int, tasks: Tasks) -> None:
         compact(table, tasks, _HOURLY_CHANGES * tasks.width, copies=self._copies)
-        expire(table)
         journal.tidy(self._journal, now_ms, expects_late_changes=self._expects_late_changes())
 
 

@@ -13,14 +13,16 @@ from typing import Final, TypeVar, cast
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
+from pyiceberg.io import InputStream
 from pyiceberg.manifest import DataFile
 
 from raylog.tables.changes import ACTION, NEW_KEY, OLD_KEY, ROW_KEY, UNAVAILABLE, Action
+from raylog.tables.file_io import open_file, overlapped
 from raylog.tables.target import Target
 from raylog.tables.upserts import journal
 from raylog.tables.upserts.inheritance import Histories, Lineage, Version, as_versions, follow_key_changes
 from raylog.tables.upserts.missing_values import ROWS_MAX, Missing
-from raylog.tables.upserts.parquet import field_id, reading, write_rows
+from raylog.tables.upserts.parquet import Reader, field_id, reading, write_rows
 from raylog.tables.upserts.versions import (
     KeyRange,
     KeySet,
@@ -207,24 +209,30 @@ class Resolver:
         for index, version in enumerate(versions):
             places[version.source].append((version.position, index))
         batches, order = [], []
-        for number, pairs in places.items():
+        sources = [self.sources[number] for number in places]
+        streams = overlapped(self._open, sources, self.target.metadata.location)
+        for source, stream, pairs in zip(sources, streams, places.values(), strict=True):
             positions, indices = np.array(sorted(pairs)).T
             order.append(indices)
-            for batch in self._read(self.sources[number], schema, positions):
+            for batch in _read(source, stream, schema, positions):
                 batches.append(batch)
                 used_bytes += batch.nbytes
                 if used_bytes > _FETCH_BYTES and len(versions) > 1:
                     raise _TooLargeError
         return pa.Table.from_batches(batches, schema).take(np.argsort(np.concatenate(order)))
 
-    def _read(self, source: Source, schema: pa.Schema, positions: np.ndarray) -> Iterator[pa.RecordBatch]:
+    def _open(self, source: Source) -> InputStream:
+        return open_file(self.journal.io if source.origin == Origin.JOURNAL else self.target.io, source.path)
+
+
+def _read(source: Source, stream: InputStream, schema: pa.Schema, positions: np.ndarray) -> Iterator[pa.RecordBatch]:
+    with stream:
+        reader = Reader(stream, source.path)
         if source.origin == Origin.JOURNAL:
-            with reading(self.journal.io, source.path) as reader:
-                for batch in reader.at(pa.schema([source.schema.field(journal.ROW)]), positions):
-                    yield journal.unpacked(batch[0], schema)
+            for batch in reader.at(pa.schema([source.schema.field(journal.ROW)]), positions):
+                yield journal.unpacked(batch[0], schema)
         else:
-            with reading(self.target.io, source.path) as reader:
-                yield from reader.at(schema, positions)
+            yield from reader.at(schema, positions)
 
 
 def _linked_keys(versions: pa.Table) -> pa.Array:

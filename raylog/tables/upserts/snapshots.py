@@ -32,6 +32,7 @@ from pyiceberg.table.snapshots import Operation, Snapshot, SnapshotSummaryCollec
 from pyiceberg.table.update import AddSnapshotUpdate, AssertRefSnapshotId, SetSnapshotRefUpdate
 
 from raylog.model.errors import InvalidError
+from raylog.tables.file_io import overlapped
 from raylog.tables.topic_table import TopicTable
 
 _MANIFESTS_MAX: Final = 8
@@ -86,7 +87,8 @@ class Files:
         manifests = [] if snapshot is None else snapshot.manifests(table.io)
         self._metadata = table.metadata
         self.io = table.io
-        self.entries = {manifest: _entries(manifest, table.io) for manifest in manifests}
+        fetched = overlapped(lambda one: _entries(one, table.io), manifests, table.location())
+        self.entries = dict(zip(manifests, fetched, strict=True))
         self.deletes: set[str] = set()
         index, data = DeleteFileIndex(), []
         for entry in (entry for entries in self.entries.values() for entry in entries):
@@ -148,9 +150,6 @@ class Files:
             if file.file_path in removed:
                 counts.remove_file(file, schema, specs[file.spec_id])
         return dict(counts.build())
-
-
-committing = TopicTable.committing
 
 
 def expire(table: TopicTable, paths: Iterable[str] = ()) -> None:

@@ -13,6 +13,8 @@ pytest.importorskip("pyiceberg")
 @pytest.mark.parametrize(
     "name",
     [
+        "catalog.glue:GlueCatalog._is_s3tables_database",
+        "io.pyarrow:PyArrowFileIO._initialize_fs",
         "io.pyarrow:_ConvertToIcebergWithoutIDs",
         "io.pyarrow:_dataframe_to_data_files",
         "io.pyarrow:_read_all_delete_files",

@@ -12,7 +12,7 @@ from pyiceberg.manifest import DataFile, DataFileContent, FileFormat
 from pyiceberg.typedef import Record
 
 from raylog.model.errors import InvalidError, RetryError
-from raylog.tables.upserts import compaction, mode, snapshots, versions
+from raylog.tables.upserts import compaction, mode, versions
 from raylog.tables.upserts.parquet import with_id, write_rows
 from raylog.tables.upserts.snapshots import Delta
 from tests.harness.upserts import JOURNAL, SAME, UpsertTable
@@ -193,12 +193,10 @@ def test_a_running_query_survives_the_first_commits_after_a_pause(table, monkeyp
     table.deletes, reader = "copy-on-write", table.table
     for key in range(2):
         table.commit(table.delete(key))
-    assert reader.current_snapshot() not in table.table.snapshots()
     assert len(reader.scan().to_arrow()) == 40
 
 
 def test_an_idle_table_and_its_journal_lose_their_old_snapshots_and_files(table, monkeypatch):
-    monkeypatch.setattr(snapshots, "_EXPIRED_MAX", 4)
     table.deletes = "copy-on-write"
     for key in range(5):
         table.commit(table.delete(key))
