@@ -3,6 +3,7 @@
 The files are found through the snapshots' manifests, so expiry works with any catalog and needs no listing.
 """
 
+import logging
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
@@ -19,6 +20,8 @@ from pyiceberg.table.update import AssertRefSnapshotId, RemoveSnapshotsUpdate
 from pyiceberg.utils.concurrent import ExecutorFactory
 
 from raylog.model.errors import RetryError
+from raylog.model.runtime.logs import fields
+from raylog.model.text.urls import redact
 from raylog.tables.history import ancestors, earlier_versions, has_state, position, state_file
 
 SNAPSHOT_AGE: Final = "history.expire.max-snapshot-age-ms"
@@ -29,6 +32,7 @@ _OVERDUE: Final = 1.25
 _EXPIRED_MAX: Final = 256
 """The number of snapshots that expire together, which bounds the time spent deleting their files."""
 _CONCURRENT_MANIFESTS: Final = 8
+_LOG: Final = logging.getLogger(__name__)
 
 
 def may_delete_files(table: Table) -> bool:
@@ -47,10 +51,9 @@ def expire_snapshots(table: Table) -> None:
 
 
 def _expire(table: Table, earlier: Iterable[Snapshot]) -> None:
-    # The caller's commit has succeeded, and must not be repeated. pyiceberg raises ValueError if another engine has
-    # just expired one of the snapshots.
-    with suppress(RetryError, OSError, ValueError):
-        known = {one.snapshot_id: one for one in table.snapshots()}
+    """Raises no error that the next expiry can recover from, because the caller's commit must not be repeated."""
+    known = {one.snapshot_id: one for one in table.snapshots()}
+    try:
         if expired := _expired(table.metadata)[:_EXPIRED_MAX]:
             unchanged = AssertRefSnapshotId(ref=MAIN_BRANCH, snapshot_id=table.metadata.current_snapshot_id)
             with table.transaction() as change:  # ExpireSnapshots would copy the metadata twice for each id
@@ -60,6 +63,11 @@ def _expire(table: Table, earlier: Iterable[Snapshot]) -> None:
             remaining = {one.snapshot_id: one for one in table.snapshots()}
             if gone := [one for one in known.values() if one.snapshot_id not in remaining]:
                 _delete_files(table, gone, remaining)
+    except RetryError:
+        pass  # another writer has committed meanwhile
+    except (OSError, ValueError) as error:  # a ValueError also means that another engine has just expired a snapshot
+        about = fields(table=".".join(table.name()), error=redact(str(error)))
+        _LOG.warning("failed to expire a table's snapshots or to delete their files", extra=about)
 
 
 def _expired(metadata: TableMetadata, age_factor: float = 1) -> list[int]:

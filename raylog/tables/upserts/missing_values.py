@@ -1,7 +1,7 @@
 """Remembers the rows in which a null stands for a large value that no change has supplied.
 
 The table's properties list a bounded sample of these rows. A row leaves the list when it gets its values or is deleted,
-so a new snapshot of the source ends the warning.
+so a new snapshot of the source ends the warning. Once the list has been full, only the user can end it.
 """
 
 import base64
@@ -16,6 +16,7 @@ from raylog.tables.upserts.places import Place, is_truncated
 from raylog.tables.upserts.versions import Truncations
 
 _MISSING: Final = "raylog.missing-values"
+_UNLISTED: Final = "raylog.unlisted-missing-values"
 ROWS_MAX: Final = 500
 _KEY_BYTES_MAX: Final = 32 << 10
 
@@ -37,18 +38,30 @@ def missing_after(before: Missing, updates: Iterable[Missing], truncations: Trun
         if columns and len(stored) < ROWS_MAX and size_bytes < _KEY_BYTES_MAX and not is_truncated(place, truncations):
             stored[base64.b64encode(key).decode()] = place, columns
             size_bytes += len(key)
-    return {_MISSING: json.dumps(stored, separators=(",", ":"))} if stored or before else {}
+    properties = {_MISSING: json.dumps(stored, separators=(",", ":"))} if stored or before else {}
+    is_full = len(stored) == ROWS_MAX or size_bytes >= _KEY_BYTES_MAX
+    return properties | {_UNLISTED: "true"} if is_full else properties
 
 
 def missing_values(table: TopicTable) -> Iterator[TableWarning]:
     rows, schema = missing_in(table), table.table.schema()
     names = {field.field_id: field.name for field in schema.fields}
     lacking = [found for _, columns in rows.values() if (found := names.keys() & columns)]
+    has_unlisted = _UNLISTED in table.table.properties
     if lacking:
         columns = listed(named(names[one]) for one in sorted(set().union(*lacking)))
-        yield (
-            "has nulls in place of large values.",
-            f"At least {'1 row lacks' if len(lacking) == 1 else f'{len(lacking)} rows lack'} a value in {columns}. "
-            "Debezium omitted it as unchanged, but the table had no earlier version of the row.",
-            "Take a new Debezium snapshot of the source table. The warning ends when these rows have their values.",
-        )
+        found = f"At least {'1 row lacks' if len(lacking) == 1 else f'{len(lacking)} rows lack'} a value in {columns}."
+    elif has_unlisted:
+        found = "More rows have lacked a value than Raylog can track."
+    else:
+        return
+    end = (
+        f"Then remove the table property {_UNLISTED} to end this warning."
+        if has_unlisted
+        else "The warning ends when these rows have their values."
+    )
+    yield (
+        "has nulls in place of large values.",
+        f"{found} Debezium omitted it as unchanged, but the table had no earlier version of the row.",
+        f"Take a new Debezium snapshot of the source table. {end}",
+    )

@@ -408,3 +408,14 @@ def test_the_list_of_rows_with_missing_values_is_bounded(catalog):
     for first in (0, 600):
         table.commit(*(table.put(first + n, b=SAME) for n in range(600)))
     assert len(lacking(table)) == missing_values.ROWS_MAX
+
+
+def test_the_warning_outlasts_the_listed_rows_if_others_lack_values_too(catalog):
+    table = UpsertTable(catalog)
+    table.commit(*(table.put(key, b=SAME) for key in range(missing_values.ROWS_MAX + 1)))
+    table.commit(*(table.put(key, b="known") for key in range(missing_values.ROWS_MAX)))
+    assert not lacking(table)
+    ((_, _, advice),) = missing_values.missing_values(TopicTable(table.table))
+    assert "remove the table property raylog.unlisted-missing-values" in advice
+    table.table.transaction().remove_properties("raylog.unlisted-missing-values").commit_transaction()
+    assert not list(missing_values.missing_values(TopicTable(table.table)))
