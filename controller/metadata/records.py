@@ -40,6 +40,7 @@ from raylog.model.features import (
     PARTNERS_SINCE,
     REGISTRY_TABLES_SINCE,
     RETENTION_DEFAULTS_SINCE,
+    TABLE_OPTIONS_SINCE,
     UPSERTS_SINCE,
     ZONE_PATHS_SINCE,
 )
@@ -515,8 +516,10 @@ _SETTINGS_SINCE = {(PRODUCE_PATH, "auto"): ZONE_PATHS_SINCE, ("raylog.table.sche
 _SETTING_NAMES_SINCE = {
     "raylog.table.deletes": UPSERTS_SINCE,
     "raylog.table.hold.bytes": UPSERTS_SINCE,
+    "raylog.table.json": TABLE_OPTIONS_SINCE,
     "raylog.table.mode": UPSERTS_SINCE,
     "raylog.table.retry": UPSERTS_SINCE,
+    "raylog.table.siblings": TABLE_OPTIONS_SINCE,
     "raylog.table.transform": UPSERTS_SINCE,
 }
 """The topic settings that earlier versions do not know."""

@@ -46,6 +46,8 @@ RELAY_SINCE: Final = 15
 """The first version in which gateways offer the relay. Earlier leaders would take the offer for a malformed request."""
 BATCH_TABLES_SINCE: Final = 15
 """The first version in which gateways send their clients' batches to leaders in shared tables."""
+TABLE_OPTIONS_SINCE: Final = 15
+"""The first version with ``raylog.table.json`` and ``raylog.table.siblings``. Earlier table tasks would ignore them."""
 
 FEATURES_BY_VERSION: Final = {
     6: "manual replica assignments, replication factors, per-broker settings, client metrics subscriptions",
@@ -61,7 +63,7 @@ FEATURES_BY_VERSION: Final = {
     14: "partner brokers, which balance the gateways and keep the requests per byte constant as the cluster grows; "
     "upsert tables and raylog.table.transform",
     15: "the relay between zones; redirects for producers with a backlog, so that added nodes relieve an overload; "
-    "less CPU time for small batches",
+    "less CPU time for small batches; raylog.table.json and raylog.table.siblings",
 }
 """The features that each metadata version introduces."""
 

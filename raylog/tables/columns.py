@@ -1,10 +1,10 @@
 """Converts records to Iceberg table rows according to the topic setting ``raylog.table.schema``.
 
 Each row has the record's partition, offset, timestamp, key and headers. The value becomes either one column or one
-column per field. Only a record that cannot be decoded is rejected.
+column per field. A record is rejected if it cannot be decoded, or if ``raylog.table.siblings`` denies it a sibling.
 """
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from dataclasses import replace
 from typing import Final, NamedTuple
 
@@ -13,9 +13,18 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from raylog.model.errors import InvalidError
-from raylog.model.settings.topic_config import FROM_REGISTRY, TopicConfig, is_avro, written_schema
+from raylog.model.settings.topic_config import (
+    DOUBLE_NUMBERS,
+    FROM_REGISTRY,
+    KEEP_ENVELOPE,
+    Siblings,
+    TopicConfig,
+    is_avro,
+    written_schema,
+)
 from raylog.tables.changes import ACTION, CHANGE_COLUMNS, ROW_KEY, UNAVAILABLE, Action
 from raylog.tables.debezium import Events, with_source_types
+from raylog.tables.displaced import dotted, holders
 from raylog.tables.fit import Part, fit
 from raylog.tables.former_names import with_numbers
 from raylog.tables.keys import Keys
@@ -23,12 +32,15 @@ from raylog.tables.layout import Layout
 from raylog.values.avro_schema import parse
 from raylog.values.column_types import SchemaOf
 from raylog.values.exact_avro import ExactAvro
+from raylog.values.json_doubles import with_doubles
 from raylog.values.json_groups import JsonGroup, json_groups
+from raylog.values.json_objects import parsed
 from raylog.values.json_schema import JsonSchema
 from raylog.values.native.arrays import as_array
 from raylog.values.registered import RegisteredJson
 from raylog.values.schema_registry import SchemaRegistry, with_ids
-from raylog.values.variants import as_numpy, only
+from raylog.values.shapes import ANY, Shape, with_column
+from raylog.values.variants import JSON_TEXT, as_numpy, only
 from raylog.values.writer_groups import Encoded, by_writer, decoded
 
 
@@ -47,6 +59,8 @@ _KEY_BYTES: Final = "_raylog_key_bytes"
 """Holds the keys that a ``key`` column of strings cannot."""
 _KEY_JSON: Final = "_raylog_key_json"
 _OPERATION: Final = "_raylog_op"
+_EVENT_ROWS: Final = ("before", "after")
+"""The fields of a Debezium event that have a row of the source table."""
 _REASON_MAX: Final = 1_000
 """The maximum length of a rejection reason, in characters."""
 _YEAR_10000_MS: Final = 253_402_300_800_000
@@ -56,7 +70,7 @@ class Rows(NamedTuple):
     rows: pa.Table
     """The converted records in their order, with all columns of ``layout``, and for upserts ``CHANGE_COLUMNS``."""
     rejected: pa.Table
-    """The records that could not be decoded, each with the reason."""
+    """The other records, each with the reason."""
     layout: Layout
     """The layout that the table must have before it takes the rows."""
 
@@ -70,6 +84,8 @@ class Columns:
         topic: str = "",
         is_upsert: bool = False,
         is_debezium: bool = False,
+        json_options: Collection[str] = (),
+        siblings: Siblings = "auto",
     ) -> None:
         """Parse ``schema``, the value of ``raylog.table.schema``. Raises InvalidError if a required registry is
         missing, or if the schema cannot become columns."""
@@ -79,6 +95,8 @@ class Columns:
         self._has_ids = schema in FROM_REGISTRY
         self._registry, self._topic = registry if self._has_ids else None, topic
         self._is_upsert, self._is_debezium = is_upsert, is_debezium
+        self._has_doubles, self._siblings = DOUBLE_NUMBERS in json_options, siblings
+        self._keeps_envelopes = KEEP_ENVELOPE in json_options and not is_debezium
         if is_debezium and not self._has_fields:
             raise InvalidError(
                 "raylog.table.transform=debezium needs decoded values: set raylog.table.schema to json or registry."
@@ -102,8 +120,15 @@ class Columns:
 
     @classmethod
     def of(cls, settings: TopicConfig, topic: str, registry: SchemaRegistry | None = None) -> "Columns":
-        is_upsert, is_debezium = settings.table_mode == "upsert", settings.table_transform == "debezium"
-        return cls(settings.table_schema, registry, topic=topic, is_upsert=is_upsert, is_debezium=is_debezium)
+        return cls(
+            settings.table_schema,
+            registry,
+            topic=topic,
+            is_upsert=settings.table_mode == "upsert",
+            is_debezium=settings.table_transform == "debezium",
+            json_options=settings.table_json,
+            siblings=settings.table_siblings,
+        )
 
     @property
     def first(self) -> pa.Schema:
@@ -120,30 +145,69 @@ class Columns:
     def rows(self, records: pa.Table, layout: Layout) -> Rows:
         """Convert Kafka records, whose keys and values are bytes, to rows for a table that now has ``layout``."""
         records = _with_times(records)
+        reasons: dict[int, str] = {}
+        left, positions = records, np.arange(len(records))
+        while True:
+            rows, needed, misfits = self._converted(left, layout)
+            denied = self._denied(left, rows, layout, needed)
+            reasons |= {int(positions[at]): reason for at, reason in (denied | misfits).items()}
+            if not denied:
+                break
+            # The denied records have shaped the layout, so the others are converted again without them.
+            positions = np.delete(positions, list(denied | misfits))
+            left = records.take(positions)
+        if not reasons:
+            return Rows(rows, REJECTED.empty_table(), needed)
+        failed = sorted(reasons)
+        kept = rows.take(np.delete(np.arange(len(rows)), list(misfits))) if misfits else rows
+        return Rows(kept, rejected(records.take(failed), (reasons[at] for at in failed)), needed)
+
+    def _denied(self, records: pa.Table, rows: pa.Table, layout: Layout, needed: Layout) -> dict[int, str]:
+        """Return the reason, by index, for each record with a value that may not go to a sibling column."""
+        if self._siblings == "never":
+            return {
+                at: f"The column '{dotted(path)}' cannot hold the record's value, and raylog.table.siblings is never."
+                for holder in holders(needed.root)
+                for path, positions in holder.displaced(rows)
+                for at in positions.tolist()
+            }
+        if self._siblings == "always" or not self._json.shape.fields:
+            return {}
+        # A sibling that the table already has continues to be filled, because queries may rely on it.
+        present = {holder.path for holder in holders(layout.root) if holder.column.sibling_of}
+        found = (one for holder in holders(needed.root) if holder.path not in present for one in holder.displaced(rows))
+        if not (suspects := sorted({at for _, positions in found for at in positions.tolist()})):
+            return {}
+        values, _ = parsed(as_array(records["value"].take(suspects)).cast(pa.binary()), is_exact=False)
+        return {at: why for at, value in zip(suspects, values, strict=True) if (why := self._json.wrong_type(value))}
+
+    def _converted(self, records: pa.Table, layout: Layout) -> tuple[pa.Table, Layout, dict[int, str]]:
+        """Return a row for each record, the rows' layout, and the reason for each record that cannot be decoded."""
         misfits: dict[int, str] = {}
-        # A mirror's columns do not describe the envelopes.
-        known = Layout.of(self._own) if self._is_debezium else layout
-        parts = self._parts(records, known, misfits) if self._has_fields else []
+        parts, declared = self._parts(records, layout, misfits) if self._has_fields else ([], [])
         if self._registry and not self._is_debezium:
             layout = with_numbers(layout, parts, self._registry, f"{self._topic}-value")
         keys = self._keys(records, layout, misfits)
         own = self._own_columns(records, keys, layout, misfits)
         events = Events(parts, len(records), with_deleted_rows=not self._is_upsert) if self._is_debezium else None
-        misfits |= events.misfits if events else {}
+        if events:
+            misfits |= events.misfits
+            parts, declared = events.parts, [shape.field(name) for shape in declared for name in _EVENT_ROWS]
+        if self._has_doubles:
+            expected = [with_column(ANY, layout.fields), *declared]
+            parts = [
+                replace(one, values=with_doubles(one.values, expected)) if one.is_inferred else one for one in parts
+            ]
         if self._is_upsert:
             rows, layout = self._changes(layout, own, keys, parts, events, misfits)
         elif events:
             own |= {_OPERATION: events.operations(), UNAVAILABLE: pa.nulls(len(records), pa.list_(pa.string()))}
-            rows, layout = fit(layout, pa.table(own), events.parts)
+            rows, layout = fit(layout, pa.table(own), parts)
             at = rows.column_names.index(UNAVAILABLE)
             rows = rows.set_column(at, rows.field(at), events.unavailable(layout).cast(rows.field(at).type))
         else:
             rows, layout = fit(layout, pa.table(own), [self._declared, *parts])
-        if not misfits:
-            return Rows(rows, REJECTED.empty_table(), layout)
-        failed = sorted(misfits)
-        kept = rows.take(np.delete(np.arange(len(rows)), failed))
-        return Rows(kept, rejected(records.take(failed), (misfits[at] for at in failed)), layout)
+        return rows, layout, misfits
 
     def _keys(self, records: pa.Table, layout: Layout, misfits: dict[int, str]) -> Keys:
         keys = Keys(records, has_one_type=self._is_debezium)
@@ -184,7 +248,7 @@ class Columns:
         own = own | {ROW_KEY: canonical.fill_null(b"")}
         if events:
             own["timestamp"] = events.times(own["timestamp"], canonical)
-            rows, layout = fit(layout, pa.table(own), events.parts)
+            rows, layout = fit(layout, pa.table(own), parts)
             actions = events.actions()
             marks = events.marks(layout, keys)
         else:
@@ -203,25 +267,38 @@ class Columns:
             rows = rows.append_column(name, column.cast(CHANGE_COLUMNS.field(name).type))
         return rows, layout
 
-    def _parts(self, records: pa.Table, layout: Layout, misfits: dict[int, str]) -> list[Part]:
-        """Decode the records' values, and add the reason for each failure to ``misfits``."""
+    def _parts(self, records: pa.Table, layout: Layout, misfits: dict[int, str]) -> tuple[list[Part], list[Shape]]:
+        """Decode the records' values, and add the reason for each failure to ``misfits``. Also return the shapes that
+        their JSON Schemas declare."""
         values = as_array(records["value"])
+        known = _in_events(layout.fields) if self._is_debezium else layout.fields
         if self._schema_of is None:
-            return _json_parts(
-                np.arange(len(values)), json_groups(values, layout.fields, self._json, is_enforced=True), misfits
-            )
+            found = json_groups(values, known, self._json, is_enforced=True, keeps_envelopes=self._keeps_envelopes)
+            return _json_parts(np.arange(len(values)), found, misfits), [self._json.shape]
         values = with_ids(values, records["headers"].combine_chunks()) if self._has_ids else values
         groups, reasons = by_writer(values, self._schema_of)
         misfits |= reasons
-        parts = []
+        parts, declared = [], []
         for group in groups:
             if isinstance(group.writer, RegisteredJson):
-                found = json_groups(group.payloads, layout.fields, group.writer.schema)
+                found = json_groups(group.payloads, known, group.writer.schema, keeps_envelopes=self._keeps_envelopes)
+                declared.append(group.writer.schema.shape)
                 parts += _json_parts(group.positions, found, misfits, group.writer.name)
             else:
                 typed = typed_parts(group, misfits)
                 parts += with_source_types(typed, group.writer) if self._is_debezium else typed
-        return parts
+        return parts, declared
+
+
+def _in_events(fields: pa.StructType) -> pa.StructType:
+    """Return a table's fields at the places where Debezium's events have them.
+
+    The placeholder for an unchanged array can be a list of integers, which the decoder must not convert to doubles. So
+    such a column appears as a list of JSON text, to which nothing is converted.
+    """
+    doubles = pa.list_(pa.float64())
+    row = pa.struct([one.with_type(pa.list_(JSON_TEXT)) if one.type == doubles else one for one in fields])
+    return pa.struct(dict.fromkeys(_EVENT_ROWS, row))
 
 
 def _declaration(fields: pa.StructType) -> Part:

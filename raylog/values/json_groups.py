@@ -34,7 +34,12 @@ class JsonGroup(NamedTuple):
 
 
 def json_groups(
-    values: pa.Array, known: pa.StructType = _NO_FIELDS, schema: JsonSchema | None = None, *, is_enforced: bool = False
+    values: pa.Array,
+    known: pa.StructType = _NO_FIELDS,
+    schema: JsonSchema | None = None,
+    *,
+    is_enforced: bool = False,
+    keeps_envelopes: bool = False,
 ) -> tuple[list[JsonGroup], dict[int, str]]:
     """Decode binary values. Return them in groups of one type, and the reason for each failure by row index.
 
@@ -50,8 +55,8 @@ def json_groups(
         groups.append(JsonGroup(np.empty(0, np.int64), pa.nulls(0, columns), is_inferred=False))
     is_plain = as_numpy(values.is_valid()).copy()
     for payloads in () if declared.fields or check else payloads_of(values):
-        keeps_envelope = _has_envelope_columns(known, payloads.envelope.shape)
-        found, unread = _in_envelopes(payloads, shape) if keeps_envelope else _unwrapped(payloads)
+        is_kept = keeps_envelopes or _has_envelope_columns(known, payloads.envelope.shape)
+        found, unread = _in_envelopes(payloads, shape) if is_kept else _unwrapped(payloads)
         groups += found
         is_plain[payloads.positions] = False
         is_plain[unread] = True

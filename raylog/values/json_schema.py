@@ -5,7 +5,7 @@ and nullable properties, as pydantic and most generators write them, resolve to 
 """
 
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from functools import cached_property, partial
 from itertools import chain, repeat
 from typing import Any, Final
@@ -15,6 +15,7 @@ import pyarrow as pa
 
 from raylog.model.errors import InvalidError
 from raylog.values.column_types import ExpansionBudget, MisfitError, is_empty
+from raylog.values.json_objects import Fraction
 from raylog.values.shapes import ANY, DEPTH_MAX, Shape, with_column
 
 _STEPS_MAX: Final = 100
@@ -36,6 +37,7 @@ _COMBINATIONS: Final = ("anyOf", "oneOf", "allOf")
 _NESTING: Final = frozenset({"properties", "additionalProperties", "patternProperties", "items"})
 _KINDS: Final = {str: "string", int: "integer", float: "number", bool: "boolean"}
 """JSON Schema types for the values in ``enum`` and ``const``."""
+_VALUE_KINDS: Final = {**_KINDS, dict: "object", list: "array"}
 
 
 class JsonSchema:
@@ -68,6 +70,46 @@ class JsonSchema:
         if _forbids_others(self._resolve(self._root)):
             reasons |= {at: "The value is not a JSON object." for at, one in enumerate(values) if type(one) is not dict}
         return reasons
+
+    def wrong_type(self, value: Any) -> str:
+        """Return a sentence about a field of a parsed object that has another JSON type than the declared one, or an
+        empty string. Null is allowed everywhere, and formats and ranges are not checked."""
+        try:
+            return self._wrong_type(value, self._root, "", {})
+        except RecursionError:
+            return ""
+
+    def _wrong_type(self, value: Any, schema: object, path: str, seen: dict[tuple[int, int], str]) -> str:
+        """``seen`` has the results so far. It ends cycles of references, and checks a shared definition once."""
+        if value is None or not isinstance(schema, Mapping):
+            return ""
+        if (key := (id(value), id(schema))) in seen:
+            return seen[key]
+        seen[key] = ""
+        if path and not _allows(schema, value):
+            kinds = " or ".join(sorted(_kinds(schema))) or "null"
+            seen[key] = f"The field '{path.removeprefix('.')}' is declared as {kinds}, but has the type {_kind(value)}."
+            return seen[key]
+        for inner, choices, place in self._rules(value, schema, path):
+            reasons = [self._wrong_type(inner, choice, place, seen) for choice in choices]
+            if reasons and all(reasons):
+                seen[key] = reasons[0]
+                break
+        return seen[key]
+
+    def _rules(self, value: Any, schema: Mapping[str, Any], path: str) -> Iterator[tuple[Any, list[Any], str]]:
+        """Yield the value or one of its members, the schemas of which it must match one, and its path."""
+        if isinstance(schema.get("$ref"), str):
+            yield value, [self._follow_reference(schema["$ref"])], path
+        yield from ((value, [part], path) for part in _listed(schema, "allOf"))
+        yield from ((value, _listed(schema, name), path) for name in ("anyOf", "oneOf"))
+        if type(value) is list and "prefixItems" not in schema:
+            yield from ((item, [schema.get("items")], f"{path}[]") for item in value)
+        if type(value) is dict:
+            properties = _properties(schema)
+            others = _map_values(schema) if path and not properties else []
+            for name, member in value.items():
+                yield member, [properties[name]] if name in properties else others, f"{path}.{name}"
 
     def _forbidden(self, values: list[Any], schema: object, path: str) -> dict[int, str]:
         """Check all values at one position together, so that the schema is resolved once."""
@@ -183,6 +225,21 @@ def _kinds(schema: Mapping[str, Any]) -> set[str]:
         return {_KINDS.get(type(one), "") for one in listed if one is not None}
     kinds = {str(one) for one in (declared if isinstance(declared, list) else [declared])} - {"null"}
     return {"number"} if kinds == {"integer", "number"} else kinds
+
+
+def _kind(value: Any) -> str:
+    """Return a parsed value's JSON type, or an empty string for text that was kept verbatim. 2.0 is an integer."""
+    number = float(value.text) if type(value) is Fraction else value
+    return "integer" if type(number) is float and number.is_integer() else _VALUE_KINDS.get(type(number), "")
+
+
+def _allows(schema: Mapping[str, Any], value: Any) -> bool:
+    """Return whether a value that is not null has one of the schema's own types, or those are unknown."""
+    kinds, kind = _kinds(schema), _kind(value)
+    if not kinds:
+        return schema.get("type") not in ("null", ["null"])
+    is_unknown = not kind or not kinds.issubset(_VALUE_KINDS.values())
+    return is_unknown or kind in kinds or (kind == "integer" and "number" in kinds)
 
 
 def _common_type(types: set[pa.DataType]) -> pa.DataType | None:

@@ -14,6 +14,7 @@ from raylog.model.admin import ConfigChange
 from raylog.model.errors import InvalidError
 from raylog.model.links import LINK
 from raylog.model.runtime.extras import require_extra
+from raylog.model.sent import sent
 from raylog.model.settings.config_key import (
     UNLIMITED,
     ConfigEntry,
@@ -50,6 +51,8 @@ BYTE_ORDER_MARK: Final = "\ufeff"
 FROM_REGISTRY: Final = ("avro", "registry")
 """The two equivalent values of ``raylog.table.schema`` that look up each record's schema in the schema registry."""
 TABLE_SCHEMAS: Final = ("bytes", "text", "json", *FROM_REGISTRY)
+DOUBLE_NUMBERS: Final = "double-numbers"
+KEEP_ENVELOPE: Final = "keep-envelope"
 _WAL_NAME: Final = re.compile(r"[a-z0-9][a-z0-9_-]{0,62}")
 _THROTTLED: Final = re.compile(r"([0-9]+:[0-9]+)?")
 _MAX_CHARACTERS: Final = 249
@@ -183,6 +186,11 @@ TOPIC_CONFIGS: Final = table(
          "Retention and log cleaning wait for the topic's Iceberg table, but only within this many of each partition's "
          "newest bytes. Records that they remove earlier leave a gap in the table. -1 means no limit.",
          check=at_least(-1)),
+    _key("raylog.table.json", _LIST, "",
+         "Options for the JSON values of the topic's Iceberg table. 'double-numbers' gives each new field of undeclared "
+         "numbers a double column, even if its first values are integers. 'keep-envelope' stores Kafka Connect's "
+         "envelope in the columns 'schema' and 'payload' instead of unwrapping it.",
+         check=one_of(DOUBLE_NUMBERS, KEEP_ENVELOPE)),
     _key("raylog.table.mode", _S, "append",
          "'append' gives the topic's Iceberg table a row for each record. 'upsert' keeps the latest row of each key, "
          "and a tombstone deletes its key's row.",
@@ -205,6 +213,11 @@ TOPIC_CONFIGS: Final = table(
          "the same and sets the column types. An inline Avro schema decodes Avro values, and 'registry' (or "
          "'avro') looks up each value's Avro, Protobuf or JSON schema in the schema registry.",
          check=_table_schema),
+    _key("raylog.table.siblings", _S, "auto",
+         "Whether a value that its column in the topic's Iceberg table cannot hold goes to a sibling column. 'never' "
+         "rejects the record instead. 'auto' rejects it only if an inline JSON Schema declares another type, and the "
+         "table has no such sibling yet. 'always' does not reject it.",
+         check=one_of("auto", "always", "never")),
     _key("raylog.table.transform", _S, "none",
          "'debezium' unwraps Debezium's change events, so that the topic's Iceberg table has the source table's "
          "columns and types.",
@@ -253,11 +266,16 @@ _MS_PER_SYNONYM: Final = {
 
 
 ProducePath = Literal["auto", "leader", "bucket"]
+Siblings = Literal["auto", "always", "never"]
 
 
+@sent()
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TopicConfig:
-    """A topic's effective settings, parsed into typed values. Leaders, partitions and the controller read them."""
+    """A topic's effective settings, parsed into typed values. Leaders, partitions and the controller read them.
+
+    A table's committer sends them to its tasks, which may run another release, so new fields go last.
+    """
 
     max_message_bytes: int
     message_timestamp_type: Literal["CreateTime", "LogAppendTime"]
@@ -294,6 +312,8 @@ class TopicConfig:
     table_schema: str
     """One of ``TABLE_SCHEMAS``, a JSON Schema, or an Avro schema."""
     table_transform: Literal["none", "debezium"]
+    table_json: tuple[str, ...] = ()
+    table_siblings: Siblings = "auto"
 
     @property
     def compacted(self) -> bool:

@@ -36,7 +36,7 @@ def filled(value):
 
 class Table:
     def __init__(self, declared=None, **existing):
-        self._columns = Columns("json" if declared is None else json.dumps({"properties": declared}))
+        self._columns = Columns("json" if declared is None else json.dumps({"properties": declared}), siblings="always")
         self.layout = Layout.of(pa.schema([*Columns("json").first, *existing.items()]))
 
     def add(self, *values):
@@ -97,7 +97,7 @@ def test_values_without_fields_differ_from_tombstones():
         (INTEGER, 1.5, {"a_double": 1.5}),
     ],
 )
-def test_a_json_schema_gives_types_and_rejects_nothing(declared, value, row):
+def test_a_json_schema_gives_types_and_may_allow_any_sibling(declared, value, row):
     assert Table({"a": declared}).add({"a": value}) == [row]
 
 

@@ -1,4 +1,4 @@
-"""A table that the code of ecb4b499 wrote continues with each record once, also through a rollback."""
+"""A table that the code of an earlier release wrote continues with each record once, also through a rollback."""
 
 import json
 import os
@@ -13,6 +13,7 @@ import pytest
 from pyiceberg.schema import index_by_id
 
 from raylog.tables.catalog import open_catalog
+from raylog.tables.lacking_columns import lacking_columns
 from tests.harness.schema_registry import avro, record_type, schema_registry
 from tests.harness.tables import offsets_in, records
 from tests.released.sources import extract
@@ -85,9 +86,9 @@ CASES = {
 
 
 @pytest.fixture(scope="module")
-def lake(tmp_path_factory):
+def lake(tmp_path_factory, request):
     sources, folder = tmp_path_factory.mktemp("released"), tmp_path_factory.mktemp("bucket")
-    extract("ecb4b499", sources, "raylog", "actors", "controller", "gateway")
+    extract(getattr(request, "param", "ecb4b499"), sources, "raylog", "actors", "controller", "gateway")
     environment = os.environ | {"PYTHONPATH": str(sources), "RAYLOG_COMPILED": "0"}
     with schema_registry() as registry, open_catalog(str(folder), {})[0] as catalog:
         for number, schema in AVRO.items():
@@ -179,3 +180,30 @@ def test_the_released_writer_stops_at_an_upsert_table(lake):
     assert (offsets_in(lake.catalog, "latest"), offsets_in(lake.catalog, "latest_rejected")) == ([(0, 0)], [])
     catch_up(opened(lake.catalog, lake.url, "latest", settings), log)
     assert [row["n"] for row in rows_of(lake, "latest").values()] == [3]
+
+
+@pytest.mark.parametrize("lake", ["f05950d1"], indirect=True)
+def test_the_siblings_of_a_released_table_continue_and_are_reported(lake):
+    settings = {"schema": json.dumps({"properties": {"amount": {"type": "number"}}})}
+    log = records([{"amount": amount} for amount in (5.5, "unknown", "later", True)])
+    assert not lake.released("payments", settings, log.slice(0, 2))
+    tables = opened(lake.catalog, lake.url, "payments", settings)
+    assert [text for _, text, _ in lacking_columns(tables.main)] == [
+        "'amount' lacks values that are in 'amount_string'."
+    ]
+    catch_up(tables, log)
+    assert rows_of(lake, "payments")[2]["amount_string"] == "later"
+    assert offsets_in(lake.catalog, "payments_rejected") == [(0, 3)]
+
+
+@pytest.mark.parametrize("lake", ["f05950d1"], indirect=True)
+def test_the_empty_arrays_that_a_released_mirror_lost_are_reported(lake):
+    settings = {"schema": "json", "mode": "upsert", "transform": "debezium"}
+    log = records([{"op": "u", "after": {"id": 1, "tags": tags}} for tags in (["red"], [], [])])
+    assert not lake.released("tags", settings, log.slice(0, 1))
+    assert not lake.released("tags", settings, log.slice(0, 2))
+    tables = opened(lake.catalog, lake.url, "tags", settings)
+    assert [text for _, text, _ in lacking_columns(tables.main)] == ["'tags' lacks values that are in '_other'."]
+    catch_up(tables, log)
+    assert [row["tags"] for row in rows_of(lake, "tags").values()] == [[]]
+    assert not lacking_columns(tables.main)

@@ -37,11 +37,13 @@ def test_every_setting_of_kafka_is_known() -> None:
         "raylog.table.delay.ms",
         "raylog.table.deletes",
         "raylog.table.hold.bytes",
+        "raylog.table.json",
         "raylog.table.mode",
         "raylog.table.partitioning",
         "raylog.table.retention.ms",
         "raylog.table.retry",
         "raylog.table.schema",
+        "raylog.table.siblings",
         "raylog.table.transform",
     }
 
