@@ -56,10 +56,11 @@ def lacking_columns(main: TopicTable) -> list[TableWarning]:
     data files, and can raise OSError or ValueError."""
     table = main.table
     accepted = {name.strip() for name in table.properties.get(_ACCEPTED, "").split(",")}
-    checks, schema = [], table.schema()
-    for holder in holders(layout_of(table.metadata).root):
-        if firsts := [one for one in holder.firsts if dotted((*holder.place, one.name)) not in accepted]:
-            checks.append(_Check.of(holder._replace(firsts=firsts), schema))
+    checks = [
+        _Check.of(holder._replace(firsts=firsts), table.schema())
+        for holder in holders(layout_of(table.metadata).root)
+        if (firsts := [one for one in holder.firsts if dotted((*holder.place, one.name)) not in accepted])
+    ]
     in_siblings, in_other = _lacks(table, checks) if checks else ({}, {})
     return [
         (what, _evidence(lacks), remedy)

@@ -14,7 +14,6 @@ from raylog.model.admin import ConfigChange
 from raylog.model.errors import InvalidError
 from raylog.model.links import LINK
 from raylog.model.runtime.extras import require_extra
-from raylog.model.sent import sent
 from raylog.model.settings.config_key import (
     UNLIMITED,
     ConfigEntry,
@@ -187,9 +186,9 @@ TOPIC_CONFIGS: Final = table(
          "newest bytes. Records that they remove earlier leave a gap in the table. -1 means no limit.",
          check=at_least(-1)),
     _key("raylog.table.json", _LIST, "",
-         "Options for the JSON values of the topic's Iceberg table. 'double-numbers' gives each new field of undeclared "
-         "numbers a double column, even if its first values are integers. 'keep-envelope' stores Kafka Connect's "
-         "envelope in the columns 'schema' and 'payload' instead of unwrapping it.",
+         "Options for the JSON values of the topic's Iceberg table. 'double-numbers' gives each new field of "
+         "undeclared numbers a double column, even if its first values are integers. 'keep-envelope' stores Kafka "
+         "Connect's envelope in the columns 'schema' and 'payload' instead of unwrapping it.",
          check=one_of(DOUBLE_NUMBERS, KEEP_ENVELOPE)),
     _key("raylog.table.mode", _S, "append",
          "'append' gives the topic's Iceberg table a row for each record. 'upsert' keeps the latest row of each key, "
@@ -269,13 +268,9 @@ ProducePath = Literal["auto", "leader", "bucket"]
 Siblings = Literal["auto", "always", "never"]
 
 
-@sent()
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TopicConfig:
-    """A topic's effective settings, parsed into typed values. Leaders, partitions and the controller read them.
-
-    A table's committer sends them to its tasks, which may run another release, so new fields go last.
-    """
+    """A topic's effective settings, parsed into typed values. Leaders, partitions and the controller read them."""
 
     max_message_bytes: int
     message_timestamp_type: Literal["CreateTime", "LogAppendTime"]
@@ -304,6 +299,7 @@ class TopicConfig:
     table_deletes: Literal["position", "copy-on-write"]
     table_hold_bytes: int
     """Negative means unlimited."""
+    table_json: tuple[str, ...]
     table_mode: Literal["append", "upsert"]
     table_partitioning: Literal["none", "hour", "day", "month", "year"]
     table_retention_ms: int
@@ -311,9 +307,8 @@ class TopicConfig:
     table_retry: int
     table_schema: str
     """One of ``TABLE_SCHEMAS``, a JSON Schema, or an Avro schema."""
+    table_siblings: Siblings
     table_transform: Literal["none", "debezium"]
-    table_json: tuple[str, ...] = ()
-    table_siblings: Siblings = "auto"
 
     @property
     def compacted(self) -> bool:

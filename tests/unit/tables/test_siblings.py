@@ -1,9 +1,7 @@
 """A value is in its field's column, or its record is rejected, or a warning names the column."""
 
 import json
-import pickle
 from itertools import permutations
-from unittest.mock import patch
 
 import pyarrow as pa
 import pytest
@@ -12,7 +10,7 @@ pytest.importorskip("pyiceberg")
 
 from raylog.controller.metadata.records import TopicConfigured, as_of
 from raylog.model.errors import InvalidError
-from raylog.model.settings.topic_config import TopicConfig, effective
+from raylog.model.settings.topic_config import effective
 from raylog.tables.changes import UNAVAILABLE
 from raylog.tables.columns import Columns
 from raylog.tables.lacking_columns import lacking_columns
@@ -230,13 +228,6 @@ def test_a_mirror_unwraps_envelopes_despite_the_option():
     schema = connect_struct(op="string", after=connect_struct(id="int32"))
     table = Rows(transform="debezium", json="keep-envelope")
     assert table.add(envelope(schema, {"op": "c", "after": {"id": 1}})) == [{"id": 1}]
-
-
-def test_a_task_reads_the_settings_of_a_committer_without_the_options():
-    now = effective({"raylog.table.transform": "debezium"})
-    with patch.object(TopicConfig, "__getstate__", lambda _, state=now.__getstate__(): state[:-2]):
-        earlier = pickle.dumps(now)
-    assert pickle.loads(earlier) == now
 
 
 @pytest.mark.long
