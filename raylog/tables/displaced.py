@@ -81,7 +81,7 @@ def _at(rows: pa.Table | pa.RecordBatch, path: Path) -> tuple[pa.Array, Any]:
 def _items(collections: pa.Array) -> tuple[pa.Array, Any]:
     """Return the items of lists or the values of maps, and the index of each one's collection."""
     offsets = collections.offsets.to_numpy()
-    parents = np.repeat(np.arange(len(collections)), np.diff(offsets))
+    parents: Any = np.repeat(np.arange(len(collections)), np.diff(offsets))
     items = collections.items if pa.types.is_map(collections.type) else collections.values
     is_used = as_numpy(collections.is_valid())[parents]
     return items[offsets[0] : offsets[-1]].filter(is_used), parents[is_used]
