@@ -1,7 +1,12 @@
 import java.util.Scanner;
+import org.apache.iceberg.exceptions.CommitFailedException;
+import org.apache.iceberg.exceptions.ValidationException;
 import org.apache.spark.sql.SparkSession;
 
-/** Runs each input line as SQL, and prints its rows as one line of JSON. The argument is the address of the catalog 'lake'. */
+/**
+ * Runs each input line as SQL, and prints its rows as one line of JSON, or null if a concurrent commit conflicts with it. The
+ * argument is the address of the catalog 'lake'.
+ */
 final class SparkStatements {
   public static void main(String[] arguments) {
     var lake = "spark.sql.catalog.lake";
@@ -21,8 +26,22 @@ final class SparkStatements {
             .config(lake + ".uri", arguments[0]);
     try (var spark = builder.getOrCreate(); var lines = new Scanner(System.in)) {
       while (lines.hasNextLine()) {
-        System.out.println(spark.sql(lines.nextLine()).toJSON().collectAsList());
+        try {
+          System.out.println(spark.sql(lines.nextLine()).toJSON().collectAsList());
+        } catch (RuntimeException error) {
+          if (!isConflict(error)) {
+            throw error;
+          }
+          error.printStackTrace();
+          System.out.println("null");
+        }
       }
     }
+  }
+
+  private static boolean isConflict(Throwable error) {
+    return error instanceof CommitFailedException
+        || error instanceof ValidationException
+        || (error != null && isConflict(error.getCause()));
   }
 }

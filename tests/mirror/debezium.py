@@ -56,6 +56,7 @@ def _converters(*, has_schemas):
 
 
 def _connector(name, database, tables):
+    captured = [each for table in tables if table.connector == name for each in table.captured]
     return {
         "connector.class": "io.debezium.connector.postgresql.PostgresConnector",
         **dict.fromkeys(("name", "topic.prefix", "slot.name", "publication.name"), name),
@@ -63,7 +64,12 @@ def _connector(name, database, tables):
         "database.hostname": "127.0.0.1",
         "database.port": database.port,
         "plugin.name": "pgoutput",
-        "table.include.list": ",".join(f"public.{table.name}" for table in tables if table.connector == name),
+        "table.include.list": ",".join(f"public.{each}" for each in captured),
+        "transforms": "route",
+        "transforms.route.type": "io.debezium.transforms.ToLogicalTopicRouter",
+        "transforms.route.topic.regex": "(.*)_part[0-9]",
+        "transforms.route.topic.replacement": "$1",
+        "transforms.route.key.enforce.uniqueness": False,
         "skipped.operations": "none",
         **_converters(has_schemas=name == "typed"),
     }

@@ -43,14 +43,21 @@ class Readers:
 
     def spark(self, table):
         result = self._folder / "spark-result"
-        self._spark_sql(f"INSERT OVERWRITE DIRECTORY '{result}' USING parquet SELECT * FROM lake.{name_of(table)}")
+        statement = f"INSERT OVERWRITE DIRECTORY '{result}' USING parquet SELECT * FROM lake.{name_of(table)}"
+        assert self._spark_sql(statement) is not None
         return pq.read_table(result)
 
     def compact(self, table):
-        """Let Spark rewrite all of a table's data files."""
+        """Let Spark rewrite all of a table's data files. Return False if a concurrent commit has prevented that."""
         arguments = f"table => '{name_of(table)}', options => map('rewrite-all', 'true')"
-        (result,) = self._spark_sql(f"CALL lake.system.rewrite_data_files({arguments})")
-        assert result["rewritten_data_files_count"]
+        results = self._spark_sql(f"CALL lake.system.rewrite_data_files({arguments})")
+        return bool(results and results[0]["rewritten_data_files_count"])
+
+    def expire(self, table):
+        """Let Spark expire all snapshots but the current one, and delete their files. Return whether it has."""
+        arguments = f"table => '{name_of(table)}', older_than => TIMESTAMP '2999-01-01 00:00:00', retain_last => 1"
+        results = self._spark_sql(f"CALL lake.system.expire_snapshots({arguments})")
+        return bool(results and results[0]["deleted_manifest_lists_count"])
 
     def _spark_sql(self, statement):
         log = self._folder / "spark.log"

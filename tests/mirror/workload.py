@@ -25,25 +25,40 @@ _COLUMNS = {
     "tokens": "uuid[]",
     "days": "date[]",
 }
+_FEW_COLUMNS = {name: _COLUMNS[name] for name in ("flag", "big", "note", "counts")}
 _SHAPES = {
     "orders": ("typed", {"id": "serial"}, _COLUMNS),
     "lines": ("typed", {"id": "integer", "key": "varchar", "due": "date"}, {"offset": "bigint", "value": "text"}),
-    "notes": ("plain", {"id": "integer"}, {name: _COLUMNS[name] for name in ("flag", "big", "note", "counts")}),
+    "notes": ("plain", {"id": "integer"}, _FEW_COLUMNS),
 }
 
 
 def source_tables():
-    return [SourceTable(shape, deletes) for shape in _SHAPES for deletes in ("position", "copy-on-write")]
+    return [
+        SourceTable(f"{name}_{deletes.replace('-', '_')}", deletes, *shape)
+        for name, shape in _SHAPES.items()
+        for deletes in ("position", "copy-on-write")
+    ]
+
+
+def stopping_tables():
+    """Return the tables that have a statement ``upset``, whose events a mirror may be unable to apply."""
+    shape = {"id": "integer"}, _FEW_COLUMNS
+    return [PartitionedTable("visits", "position", "plain", *shape), RekeyedTable("users", "position", "typed", *shape)]
 
 
 class SourceTable:
-    def __init__(self, shape, deletes):
-        self.name, self.deletes = f"{shape}_{deletes.replace('-', '_')}", deletes
-        self.connector, self._key, columns = _SHAPES[shape]
+    def __init__(self, name, deletes, connector, key, columns):
+        self.name, self.deletes, self.connector, self._key = name, deletes, connector, key
         self.topic = f"{self.connector}.public.{self.name}"
         self._columns = {**columns, "obsolete": "integer"}
         self._ids = set()
         self._possible_ids = set(range(1, 80))
+
+    @property
+    def captured(self):
+        """The names of the tables that Debezium reads."""
+        return [self.name]
 
     def create(self):
         columns = ", ".join(f'"{name}" {type_}' for name, type_ in (self._key | self._columns).items())
@@ -59,6 +74,11 @@ class SourceTable:
     def truncate(self):
         self._ids.clear()
         return f"TRUNCATE {self.name}"
+
+    def touch(self):
+        """Update every row, but none of its large values."""
+        name = next(name for name, type_ in self._columns.items() if type_ == "bigint")
+        return f'UPDATE {self.name} SET "{name}" = coalesce("{name}", 0) / 2 + 1'
 
     def transaction(self, random, size):
         return ["BEGIN", *(self._change(random) for _ in range(size)), "COMMIT"]
@@ -88,6 +108,32 @@ class SourceTable:
         if random.random() < 0.15:
             return "NULL"
         return _literal(random, self._columns[name], is_large=random.random() < 0.3)
+
+
+class PartitionedTable(SourceTable):
+    """Debezium routes the events of both partitions to one topic."""
+
+    @property
+    def captured(self):
+        return [f"{self.name}_part{number}" for number in range(2)]
+
+    def create(self):
+        partitions = (
+            f"CREATE TABLE {name} PARTITION OF {self.name} FOR VALUES WITH (MODULUS 2, REMAINDER {number})"
+            for number, name in enumerate(self.captured)
+        )
+        return "; ".join([f"{super().create()} PARTITION BY HASH (id)", *partitions])
+
+    def upset(self):
+        return f"TRUNCATE {self.captured[0]}"
+
+
+class RekeyedTable(SourceTable):
+    def create(self):
+        return f"{super().create()}; ALTER TABLE {self.name} ADD tenant integer NOT NULL DEFAULT 7"
+
+    def upset(self):
+        return f"ALTER TABLE {self.name} DROP CONSTRAINT {self.name}_pkey, ADD PRIMARY KEY (tenant, id)"
 
 
 def _literal(random, type_, *, is_large=False):
