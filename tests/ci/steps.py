@@ -74,7 +74,7 @@ _SECONDS = {
     "test-cluster/rollback": 210,
     "test-hosts/one-fault": 160,
     "test-emulators": 60,
-    "test-mirror": 240,
+    "test-mirror": 280,
     "test-nfs": 180,
     "test-released": 120,
     "test-package": 40,

@@ -43,8 +43,8 @@ class SourceDatabase:
         self.logs = [[] for _ in range(random.choice([2, 3, 5]))]
         self.versions = {}
         self.now_us = now_us
-        self.must_not_be_mirrored = False
-        """Whether an event was logged that a mirror cannot apply."""
+        self.unfit_us = math.inf
+        """Events after this time may be impossible to apply to a mirror."""
         self.columns = {"id": "int32", "code": "int32", "tenant": "int32", "serial": "int32", "amount": "int32"}
         self.columns |= {"state": "string", "note": "string", "body": "string", "tags": "array"}
         self._random, self._sources, self._has_schemas = random, sources, has_schemas
@@ -127,7 +127,8 @@ class SourceDatabase:
     def truncate(self):
         """Truncate one source table. The event has no key, so it may be in any partition."""
         source = self._random.choice(self._sources)
-        self.must_not_be_mirrored |= len(self._sources) > 1
+        if len(self._sources) > 1:
+            self.unfit_us = min(self.unfit_us, self.now_us)
         self._log(None, self._event("t", source), {})
         for row in self._rows:
             if row.source == source:
@@ -137,7 +138,7 @@ class SourceDatabase:
             self.insert()
 
     def _change_key(self, names):
-        self._key, self.must_not_be_mirrored = names, True
+        self._key, self.unfit_us = names, min(self.unfit_us, self.now_us)
         self._random.choice([self.update, self.delete, self.move])()
 
     def _rename(self, old, new):

@@ -7,6 +7,7 @@ also after it has stopped. So a table cannot pass an event that it did not apply
 
 import math
 import time
+from dataclasses import replace
 from random import Random
 
 import pyarrow as pa
@@ -16,12 +17,14 @@ from pyiceberg.table.snapshots import ancestors_of
 
 from raylog.model.errors import InvalidError
 from raylog.tables.reports import outcome_of
+from raylog.tables.topic_table import TopicTable
 from tests.harness.keyed_records import keyed
 from tests.harness.tables import duckdb_with_iceberg, offsets_in, open_tables
 from tests.unit.tables.source_database import Record, SourceDatabase
 
 _HOUR_US = 3_600_000_000
-_ORDINARY = ("add_column", "drop_column", "widen_column", "empty_arrays", "truncate", "roll_back", "maintain")
+_SCHEMA_CHANGES = ("add_column", "drop_column", "widen_column")
+_ORDINARY = (*_SCHEMA_CHANGES, "empty_arrays", "truncate", "roll_back", "expire_snapshots", "maintain")
 _HARMLESS_KEY_CHANGES = ("rename_key", "widen_key")
 """A run has at most one, because a key may not return to an earlier partition while the table is behind."""
 _LOSING_VALUES = ("update_uncaptured_row", "rename_large_column")
@@ -44,7 +47,7 @@ class Run:
         self.database = SourceDatabase(
             random, sources=sources, has_schemas=has_schemas, now_us=time.time_ns() // 10**6 * 1000
         )
-        self.fault = None
+        self._read_us = 0
         self._catalog, self._duckdb, self._random = catalog, duckdb, random
         self._settings = {"mode": mode, "deletes": random.choice(["position", "position", "copy-on-write"])}
         self._is_maintenance_due = False
@@ -90,6 +93,12 @@ class Run:
         self.database.now_us += _HOUR_US
         self._is_maintenance_due = True
 
+    def expire_snapshots(self):
+        """Leave only the current snapshot, as another engine's maintenance may. This is no rollback."""
+        table = self._table
+        earlier = {one.snapshot_id for one in table.snapshots()} - {one.snapshot_id for one in table.refs().values()}
+        table.maintenance.expire_snapshots().by_ids(list(earlier)).commit()
+
     def roll_back(self):
         """Undo at least the last commit of records, as a user would with another engine."""
         self.database.change()
@@ -100,17 +109,13 @@ class Run:
 
     def round(self, *, lags):
         """Reopen the tables, continue each partition from their offsets, and check the result."""
-        tables = self._open()
         try:
-            self._add(tables, lags)
+            self._add(tables := self._open(), lags)
+            self._outcome = outcome_of(tables.main, tables.rejected)
         except InvalidError as error:
-            assert self.database.must_not_be_mirrored, f"the table stopped without a reason: {error}"
-            self.fault = str(error)
-            tables = self._open()
-        else:
-            self.fault = None
-        self._outcome = outcome_of(tables.main, tables.rejected)
-        print("round:", self._outcome.offsets, "of", list(map(len, self.database.logs)), self.fault)
+            assert self._read_us > self.database.unfit_us, f"the table stopped without a reason: {error}"
+            self._outcome = replace(outcome_of(TopicTable(self._table), None), fault=str(error))
+        print("round:", self._outcome.offsets, "of", list(map(len, self.database.logs)), self._outcome.fault)
         self._duckdb.execute(f"CREATE OR REPLACE VIEW t AS FROM iceberg_scan('{self._table.metadata_location}')")
         if self._settings["mode"] == "append":
             self._check_log()
@@ -127,7 +132,7 @@ class Run:
                 part = keyed(*(one[:3] for one in waiting), first=first, partition=partition)
                 times = pa.array([one.time_us // 1000 for one in waiting], part["timestamp"].type)
                 parts.append(part.set_column(2, "timestamp", times))
-                ends[partition] = end
+                ends[partition], self._read_us = end, max(self._read_us, waiting[-1].time_us)
         if parts:
             tables.add(pa.concat_tables(parts).combine_chunks(), ends)
         assert ends.items() <= tables.offsets.items()
@@ -216,7 +221,7 @@ def _mirror(catalog, duckdb, random, steps, *, has_schemas):
         catalog, duckdb, random, "upsert", ["orders_1", "orders_2", "orders_3"][: 3 if is_routed else 1], has_schemas
     )
     run.play(steps)
-    assert run.database.must_not_be_mirrored == bool(set(steps) & set(_STOPPING))
+    assert (run.database.unfit_us < math.inf) == bool(set(steps) & set(_STOPPING))
 
 
 @pytest.mark.parametrize(
@@ -251,5 +256,5 @@ def test_random_steps(catalog, duckdb, seed):
 @pytest.mark.parametrize("seed", range(4))
 def test_an_append_table_has_each_record_once_through_rollbacks(catalog, duckdb, seed):
     random = Random(seed)
-    steps = ["roll_back", "roll_back", "send_junk", "send_junk", "maintain", "add_column", "truncate"]
+    steps = ["roll_back", "roll_back", "send_junk", "send_junk", "maintain", "expire_snapshots", "add_column"]
     Run(catalog, duckdb, random, "append", ["orders"], seed % 2 == 1).play(random.sample(steps, len(steps)))
