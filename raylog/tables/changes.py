@@ -31,6 +31,8 @@ SOURCE_TABLE: Final = "_raylog_source_table"
 """The server, database, schema and table that the change comes from, if known."""
 KEY_COLUMNS: Final = "_raylog_key_columns"
 """A JSON pair: the columns of a database's primary key, and the fields that have values in the events with that key."""
+OMITS_NULLS: Final = "_raylog_omits_nulls"
+"""Whether the connector also marks an unchanged null as unavailable."""
 
 CHANGE_COLUMNS: Final = pa.schema(
     {
@@ -42,5 +44,6 @@ CHANGE_COLUMNS: Final = pa.schema(
         LOG_POSITION: pa.int64(),
         SOURCE_TABLE: pa.dictionary(pa.int32(), pa.string()),
         KEY_COLUMNS: pa.dictionary(pa.int32(), pa.string()),
+        OMITS_NULLS: pa.bool_(),
     }
 )

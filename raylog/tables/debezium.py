@@ -14,7 +14,16 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from raylog.tables.changes import KEY_COLUMNS, LOG_POSITION, NEW_KEY, OLD_KEY, SOURCE_TABLE, UNAVAILABLE, Action
+from raylog.tables.changes import (
+    KEY_COLUMNS,
+    LOG_POSITION,
+    NEW_KEY,
+    OLD_KEY,
+    OMITS_NULLS,
+    SOURCE_TABLE,
+    UNAVAILABLE,
+    Action,
+)
 from raylog.tables.fit import Part
 from raylog.tables.keys import Keys
 from raylog.tables.layout import Layout
@@ -72,6 +81,7 @@ class Events:
         self._operations = np.full(count, _NO_EVENT)
         self._emitted_us: Any = np.zeros(count, np.int64)
         self._log_positions: Any = np.zeros(count, np.int64)
+        self._omits_nulls: Any = np.zeros(count, bool)
         self._unavailable: list[tuple[str, Any]] = []
         self._source_tables: list[tuple[str, Any]] = []
         self._with_values: list[tuple[str, Any, pa.Array]] = []
@@ -90,7 +100,10 @@ class Events:
         self._operations[positions] = operations
         source = _field(part.values, "source", pa.types.is_struct)
         self._log_positions[positions] = _integers(source, "lsn")
-        self._source_tables += _source_tables(source, positions)
+        if pa.types.is_struct(source.type):
+            connectors = _field(source, "connector", pa.types.is_string).cast(pa.string())
+            self._omits_nulls[positions] = as_numpy(pc.equal(connectors, "oracle"))
+            self._source_tables += _source_tables(source, positions)
         for rows in (_field(part.values, name, pa.types.is_struct) for name in ("before", "after")):
             if rows.null_count < len(rows):
                 self._with_values += zip(rows.type.names, repeat(positions), rows.flatten())
@@ -151,6 +164,7 @@ class Events:
             LOG_POSITION: pa.array(self._log_positions, mask=self._log_positions == 0),
             SOURCE_TABLE: _labels(self._source_tables, len(self._operations)),
             KEY_COLUMNS: _labels(self._key_columns(keys), len(self._operations)),
+            OMITS_NULLS: pa.array(self._omits_nulls),
         }
 
     def _key_columns(self, keys: Keys) -> Iterator[tuple[str, Any]]:
@@ -178,8 +192,6 @@ def _field(struct: pa.StructArray, name: str, has_type: Callable[[pa.DataType], 
 
 def _source_tables(source: pa.Array, positions: Any) -> Iterator[tuple[str, Any]]:
     """Yield the dotted name of each table in the events' ``source``, with the positions of its events."""
-    if not pa.types.is_struct(source.type):
-        return
     parts = {name: _field(source, name, pa.types.is_string).cast(pa.string()) for name in _SOURCE_FIELDS}
     groups = (
         pa.table({**parts, "at": positions}).group_by(_SOURCE_FIELDS, use_threads=False).aggregate([("at", "list")])

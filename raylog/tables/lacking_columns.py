@@ -21,6 +21,7 @@ from pyiceberg.types import ListType, MapType, NestedField
 from raylog.model.tables import TableWarning
 from raylog.tables.displaced import Holder, Path, dotted, holders
 from raylog.tables.layout import SCALAR, UNION
+from raylog.tables.remedies import named
 from raylog.tables.stored_layout import layout_of
 from raylog.tables.topic_table import TopicTable
 
@@ -30,19 +31,18 @@ _READS_MAX: Final = 8
 _READ_BYTES_MAX: Final = 16 << 20
 """The most compressed bytes to read from all files together."""
 _NAMED_MAX: Final = 20
-_NAME_MAX: Final = 100
 _ACCEPT: Final = (
     f"Once the queries allow for a column, add its name to the comma-separated table property {_ACCEPTED}, which ends "
     "its warning."
 )
 _IN_SIBLINGS: Final = (
-    "has columns that lack values, because those are in sibling columns",
+    "has columns that lack values, because those are in sibling columns.",
     "Query both columns, as with coalesce(), or merge them with a query engine and drop the one that you no longer "
     f"need. {_ACCEPT} To prevent this, declare the types, or set raylog.table.json=double-numbers or "
     "raylog.table.siblings=never.",
 )
 _IN_OTHER: Final = (
-    "has columns with null in place of an empty array or object",
+    "has columns with null in place of an empty array or object.",
     "Those values are JSON text in the column _other. Move them to their columns with a query engine. "
     f"{_ACCEPT} To prevent this, declare the fields in raylog.table.schema.",
 )
@@ -171,15 +171,10 @@ def _fields(schema: Schema, path: Path) -> list[NestedField]:
 
 def _evidence(lacks: _Lacks) -> str:
     sentences = [
-        f"{_quoted(column)} {'lacks' if lacks[column, holder] else 'may lack'} values that are in {_quoted(holder)}."
+        f"{named(dotted(column))} {'lacks' if lacks[column, holder] else 'may lack'} values that are in "
+        f"{named(dotted(holder))}."
         for column, holder in sorted(lacks)[:_NAMED_MAX]
     ]
     if len(lacks) > _NAMED_MAX:
         sentences.append(f"There are {len(lacks) - _NAMED_MAX} more such columns.")
     return " ".join(sentences)
-
-
-def _quoted(path: Path) -> str:
-    """Return a column's name for a terminal. Producers choose the names, so they may have any length or character."""
-    name = dotted(path)
-    return repr(name if len(name) <= _NAME_MAX else f"{name[: _NAME_MAX // 2]}...{name[-_NAME_MAX // 2 :]}")

@@ -1,4 +1,4 @@
-"""Reports a table's size, offsets and rejected records.
+"""Reports a table's size, offsets, rejected records and warnings.
 
 Every figure comes from the tables themselves, so it survives restarts, and follows the changes that users make with
 other engines.
@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING
 import pyarrow.parquet as pq
 from pyiceberg.manifest import ManifestContent
 
-from raylog.model.tables import TableOutcome
+from raylog.model.tables import TableOutcome, TableWarning
+from raylog.tables.lacking_columns import lacking_columns
 from raylog.tables.topic_table import TopicTable
 from raylog.tables.upserts.missing_values import missing_values
 from raylog.tables.upserts.source_tables import unchecked_truncation
@@ -20,15 +21,13 @@ if TYPE_CHECKING:
 
 
 def outcome_of(main: TopicTable, rejected: TopicTable | None, *, is_behind: bool = False) -> TableOutcome:
-    """Describe a topic's tables as of their last commits. If there are rejected records, this reads a few files."""
-    missing = tuple(missing_values(main))
+    """Describe a topic's tables as of their last commits. This may read a few files."""
     outcome = TableOutcome(
         is_behind=is_behind,
         size_bytes=main.size_bytes + (0 if rejected is None else rejected.size_bytes),
         offsets=dict(main.offsets),
         rejected_records=0,
-        # A partition that lags may still supply the values.
-        warnings=None if missing and is_behind else (*missing, *unchecked_truncation(main)),
+        warnings=_warnings(main, is_behind=is_behind),
     )
     try:
         if rejected is not None and (number := _row_count(rejected.table)):
@@ -36,6 +35,17 @@ def outcome_of(main: TopicTable, rejected: TopicTable | None, *, is_behind: bool
     except (OSError, ValueError):  # the offsets must be reported even so, or the topic would keep its records
         return replace(outcome, rejected_records=None)
     return outcome
+
+
+def _warnings(main: TopicTable, *, is_behind: bool) -> tuple[TableWarning, ...] | None:
+    """Return None if they are unknown."""
+    missing = tuple(missing_values(main))
+    if missing and is_behind:  # a partition that lags may still supply the values
+        return None
+    try:
+        return (*missing, *unchecked_truncation(main), *lacking_columns(main))
+    except (OSError, ValueError):
+        return None
 
 
 def _row_count(table: "Table") -> int:

@@ -157,6 +157,7 @@ class Upserts:
             is_debezium=self._is_debezium,
             offsets=committed,
             missing=missing_in(table),
+            omits_nulls=any(one.omits_nulls for one in staged),
         )
         resolved = _resolve(resolver, staged, tasks)
 

@@ -72,6 +72,8 @@ class Resolver:
     """The table's committed ``offset`` for each ``partition``."""
     missing: Missing = field(default_factory=dict)
     """The table's rows that are known to lack values."""
+    omits_nulls: bool = False
+    """Whether an unavailable value can be null in the source."""
 
     def resolve_range(self, keys: KeyRange) -> Resolved:
         new = find(self.target.io, self.sources, keys, [Origin.NEW])
@@ -174,8 +176,8 @@ class Resolver:
                 resolved.missing[row.key] = row.place, columns
 
     def _has_real_null(self, donor: Version | None, column: int) -> bool:
-        """Return whether a donor's null is known to be the source's. Oracle also omits an unchanged null."""
-        if donor is None or donor.origin == Origin.JOURNAL:
+        """Return whether a donor's null is known to be the source's."""
+        if not self.omits_nulls or donor is None or donor.origin == Origin.JOURNAL:
             return False
         return donor.origin == Origin.NEW or donor.key not in self.missing or column not in self.missing[donor.key][1]
 

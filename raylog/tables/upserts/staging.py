@@ -14,7 +14,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 from pyiceberg.manifest import DataFile
 
-from raylog.tables.changes import ACTION, KEY_COLUMNS, NEW_KEY, ROW_KEY, SOURCE_TABLE, UNAVAILABLE, Action
+from raylog.tables.changes import ACTION, KEY_COLUMNS, NEW_KEY, OMITS_NULLS, ROW_KEY, SOURCE_TABLE, UNAVAILABLE, Action
 from raylog.tables.target import Target
 from raylog.tables.upserts.parquet import ROW_GROUP_ROWS, field_id, new_output, with_id, write_rows
 from raylog.tables.upserts.places import last_truncations
@@ -48,6 +48,7 @@ class Staged:
     keys: Sequence[Sighting] = ()
     source_rows: Sequence[SourceRows] = ()
     source_truncations: Sequence[SourceTruncations] = ()
+    omits_nulls: bool = False
 
 
 def stage(target: Target, changes: pa.Table) -> list[Staged]:
@@ -55,7 +56,8 @@ def stage(target: Target, changes: pa.Table) -> list[Staged]:
     is_truncation = numbers(changes, ACTION) == Action.TRUNCATE
     facts = changes.select(["timestamp", "partition", "offset", SOURCE_TABLE, KEY_COLUMNS])
     is_upsert = numbers(changes, ACTION) == Action.UPSERT
-    changes = changes.drop_columns([SOURCE_TABLE, KEY_COLUMNS])
+    omits_nulls = bool(pc.any(changes[OMITS_NULLS]).as_py())
+    changes = changes.drop_columns([SOURCE_TABLE, KEY_COLUMNS, OMITS_NULLS])
     if is_truncation.any():
         changes = changes.filter(~is_truncation)
     lacks_values = pc.list_value_length(changes[UNAVAILABLE]).fill_null(0).to_numpy() > 0
@@ -70,6 +72,7 @@ def stage(target: Target, changes: pa.Table) -> list[Staged]:
         keys=list(sightings(facts.filter(~is_truncation))),
         source_rows=list(source_rows(facts.filter(is_upsert))),
         source_truncations=list(source_truncations(facts.filter(is_truncation))),
+        omits_nulls=omits_nulls,
     )
     return [staged]
 

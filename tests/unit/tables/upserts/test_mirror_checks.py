@@ -367,6 +367,14 @@ def test_missing_large_values_are_reported_until_their_rows_have_them(mirror):
     assert mirror.warnings() == ()
 
 
+@long
+@pytest.mark.parametrize(("connector", "warnings"), [("oracle", 0), ("postgresql", 1)])
+def test_only_oracle_omits_an_unchanged_null(mirror, connector, warnings):
+    mirror.commit([mirror.event("c", {"id": 1}, {"note": "a"}), mirror.event("c", {"id": 2}, {"note": None})])
+    mirror.commit([mirror.event("u", {"id": 2}, {"note": _GONE}, connector=connector)])
+    assert len(mirror.warnings()) == warnings
+
+
 def lacking(table):
     main = TopicTable(table.table)
     name = main.table.schema().find_column_name
@@ -376,7 +384,7 @@ def lacking(table):
 @long
 def test_a_missing_value_follows_its_row_through_updates_and_key_changes(catalog):
     table = UpsertTable(catalog)
-    table.commit(table.put(1, b=SAME, c=SAME), table.put(2, b=None), table.put(2, b=SAME))
+    table.commit(table.put(1, b=SAME, c=SAME))
     assert lacking(table) == {1: ["b", "c"]}
     table.commit(table.put(1, b=SAME, c="new"))
     assert lacking(table) == {1: ["b"]}
