@@ -123,6 +123,7 @@ class CatchUp:
         finally:
             for task in started:
                 if not task.future.cancel() and task.future.exception() is None:
+                    self._discard_abandoned(task.future.result())
                     self.tables.discard(task.future.result())
 
     def _running(self, started: Iterable[_Task]) -> "set[Future[Written]]":
@@ -161,6 +162,7 @@ class CatchUp:
         return self._take(portion, self._start(portion, self.tasks, reason=_CRASHES).result())
 
     def _take(self, portion: Portion, written: Written) -> bool:
+        self._discard_abandoned(written)
         if not self.tables.adopt(written):
             self.tables.discard(written)
             return False
@@ -168,6 +170,10 @@ class CatchUp:
         self._hints = self._hints.after(portion, written.offsets, written.records, written.size_bytes)
         self._has_advanced = True
         return written.is_complete
+
+    def _discard_abandoned(self, written: Written) -> None:
+        if written.abandoned:
+            self.tables.discard(Written(spec_ids=written.spec_ids, outputs=written.abandoned))
 
     @property
     def _is_commit_due(self) -> bool:

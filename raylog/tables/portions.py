@@ -19,6 +19,7 @@ from raylog.model.errors import RaylogError
 from raylog.tables.columns import Columns, rejected
 from raylog.tables.layout import Layout
 from raylog.tables.records import Read, next_offsets
+from raylog.tables.slices import Slicer
 from raylog.tables.target import Shape, Target
 from raylog.values.native import python_only
 
@@ -40,6 +41,8 @@ _RECORD_RETRIES: Final = 2
 """Retries before a failing record is rejected, in case the cause was transient."""
 _REFUSALS_MAX: Final = 20
 """Once the catalog has refused this many layouts in a round, no other is proposed."""
+BUFFER_BYTES: Final = 128 << 20
+"""The memory for the rows that are written together. Writing makes up to two more copies of them."""
 
 Write = Callable[[Target, pa.Table], Sequence[Any]]
 """Writes rows to files, and returns what the committer needs to know of them."""
@@ -78,6 +81,8 @@ class Written:
     spec_ids: tuple[int, int | None]
     """The partition specs of the files for the main table and for the table of rejected records."""
     outputs: list[Any] = field(default_factory=list)
+    abandoned: list[Any] = field(default_factory=list)
+    """The outputs of failed attempts, which are only to be discarded."""
     changes: list[LayoutChange] = field(default_factory=list)
     """The changes that the table needs before it can take the outputs."""
     rejected_files: list[DataFile] = field(default_factory=list)
@@ -151,7 +156,7 @@ class RowWriter:
 
     def __init__(self, job: Job) -> None:
         self._job = job
-        self._columns = job.columns()
+        self._slicer = Slicer(job.columns())
         self._table = job.table
         rejected_spec_id = None if job.rejected is None else job.rejected.metadata.default_spec_id
         self.written = Written(spec_ids=(job.table.metadata.default_spec_id, rejected_spec_id))
@@ -187,30 +192,42 @@ class RowWriter:
 
     def _attempt(self, chunks: Sequence[pa.Table]) -> str:
         """Write all of the chunks or none. Return the error if a record may have caused it."""
+        outputs: list[Any] = []
         try:
-            self._write(chunks)
+            self._write(chunks, outputs)
         except INFRASTRUCTURE_ERRORS:
             raise
-        except _RefusedLayoutError as error:
-            return str(error)
         except Exception as error:  # noqa: BLE001  (decoders and pyiceberg raise anything)
-            return f"{type(error).__name__}: {error}"
+            self.written.abandoned += outputs
+            return str(error) if isinstance(error, _RefusedLayoutError) else f"{type(error).__name__}: {error}"
+        self.written.outputs += outputs
         return ""
 
-    def _write(self, chunks: Sequence[pa.Table]) -> None:
+    def _write(self, chunks: Sequence[pa.Table], outputs: list[Any]) -> None:
+        """Add to ``outputs`` whenever the buffer is full. The writer's own state changes only on success."""
         table, changes, misfits = self._table, [], []
-        outputs: list[Any] = []
         buffered: list[pa.Table] = []
+        buffered_bytes = 0
 
         def flush() -> None:
+            nonlocal buffered_bytes
             if buffered:
                 outputs.extend(self._job.write(table, pa.concat_tables(buffered)))
                 buffered.clear()
+                buffered_bytes = 0
 
-        for records in chunks:
-            layout = table.layout
-            rows, unfit, needed = self._columns.rows(records, layout)
-            if buffered and buffered[0].schema != rows.schema:
+        waiting = list(reversed(chunks))
+        while waiting:
+            records, layout = waiting.pop(), table.layout
+            (rows, unfit, needed), count = self._slicer.first_rows(records, layout)
+            if count < len(records):
+                waiting.append(records.slice(count))
+            size_bytes = rows.nbytes
+            if (
+                buffered
+                and len(rows)
+                and (buffered[0].schema != rows.schema or buffered_bytes + size_bytes > BUFFER_BYTES)
+            ):
                 flush()
             if needed != layout and (evolved := table.evolved(needed)).shape != table.shape:
                 self._check_allowed(evolved.shape)
@@ -219,11 +236,11 @@ class RowWriter:
                 table = evolved
             if len(rows):
                 buffered.append(rows)
+                buffered_bytes += size_bytes
             if len(unfit):
                 misfits.append(unfit)
         flush()
         self._table = table
-        self.written.outputs += outputs
         self.written.changes += changes
         self.misfits += misfits
 

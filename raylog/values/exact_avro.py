@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple
 import pyarrow as pa
 
 from raylog.values import field_marks as marks
+from raylog.values.allowance import FIELD_BYTES, null_bytes, spend
 from raylog.values.avro_schema import DECIMAL, DIGITS_MAX, IGNORED_LOGICAL_TYPE, Named, parse, read_datum, scalar_type
 from raylog.values.column_types import FIELDS_MAX, NESTING_MAX, MisfitError
 from raylog.values.json_text import json_text
@@ -86,10 +87,12 @@ class ExactAvro:
         items, convert = self._column(schema["items" if kind == "array" else "values"], (*within, ""))
         if pa.types.is_null(items.type):
             return None
+        item_bytes = null_bytes(items.type) + FIELD_BYTES * items.type.num_fields
         if kind == "array":
-            return _Column(pa.field("", pa.list_(items.with_name("element"))), convert and partial(_items, convert))
+            type_ = pa.list_(items.with_name("element"))
+            return _Column(pa.field("", type_), partial(_items, item_bytes, convert))
         type_ = pa.map_(pa.string(), items.with_name("value"))
-        return _Column(pa.field("", type_), convert and partial(_values, convert))
+        return _Column(pa.field("", type_), partial(_values, item_bytes, convert))
 
     def _struct(self, schema: Any, within: tuple[str, ...]) -> _Column:
         columns = {}
@@ -121,10 +124,13 @@ class ExactAvro:
             type_ = pa.timestamp("ms", type_.tz)
         unit = schema.get(IGNORED_LOGICAL_TYPE)
         field = pa.field("", pa.binary() if type_ == pa.binary(0) else type_)
-        return _Column(marks.marked(field, {marks.MEANING: unit if unit in marks.UNITS else ""}))
+        field = marks.marked(field, {marks.MEANING: unit if unit in marks.UNITS else ""})
+        return _Column(field, _symbol if schema["type"] == "enum" else None)
 
     def _text(self, schema: Any, value: Any) -> str:
-        return json_text(self._with_decimals(schema, value))
+        text = json_text(self._with_decimals(schema, value))
+        spend(len(text))
+        return text
 
     def _with_decimals(self, schema: Any, value: Any) -> Any:
         if not isinstance(value, dict | list | bytes):
@@ -235,12 +241,18 @@ def _fields(converters: dict[str, _Convert], record: dict[str, Any]) -> dict[str
     return record | {name: each(record[name]) for name, each in converters.items() if record.get(name) is not None}
 
 
-def _items(convert: _Convert, items: Any) -> list[Any]:
-    return [None if one is None else convert(one) for one in items]
+def _items(item_bytes: int, convert: _Convert | None, items: Any) -> Any:
+    spend(len(items) * item_bytes)
+    return items if convert is None else [None if one is None else convert(one) for one in items]
 
 
-def _values(convert: _Convert, found: dict[str, Any]) -> dict[str, Any]:
-    return dict(zip(found, _items(convert, found.values()), strict=True))
+def _values(item_bytes: int, convert: _Convert | None, found: dict[str, Any]) -> dict[str, Any]:
+    return dict(zip(found, _items(item_bytes, convert, found.values()), strict=True))
+
+
+def _symbol(name: str) -> str:
+    spend(len(name))
+    return name
 
 
 def _declared_decimal(type_: pa.DataType, data: bytes) -> Decimal:

@@ -28,6 +28,7 @@ from raylog.values.column_types import FIELDS_MAX, NESTING_MAX, MisfitError, Wri
 from raylog.values.json_text import json_text
 from raylog.values.native import NativeDecoder
 from raylog.values.native.protobuf import protobuf_decoder
+from raylog.values.protobuf_sizes import MessageSizes
 
 Column = tuple[pa.DataType, Callable[[Any], Any]]
 """An Arrow type, and the function that converts a Protobuf value for it."""
@@ -175,6 +176,10 @@ class _ExactMessage(_MessageSchema):
         if self._is_fallback or self._is_too_large:
             return None
         return protobuf_decoder(self._class.DESCRIPTOR, self.fields, partial(_decoded, convert=_any_json))
+
+    @cached_property
+    def sizes(self) -> MessageSizes:
+        return MessageSizes(self._class.DESCRIPTOR, self.fields)
 
     @cached_property
     def fallback(self) -> "_ExactMessage":

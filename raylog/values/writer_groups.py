@@ -8,6 +8,7 @@ import numpy as np
 import pyarrow as pa
 
 from raylog.values import native
+from raylog.values.allowance import null_bytes, spend
 from raylog.values.casts import converted
 from raylog.values.column_types import MisfitError, SchemaOf, WriterSchema
 from raylog.values.native import Positions
@@ -15,6 +16,8 @@ from raylog.values.native.arrays import bytes_of
 
 _PIECE_MAX: Final = 1 << 14
 """The number of values decoded at a time. As Python objects they take ten times as much memory."""
+_PYTHON_PIECE_BYTES: Final = 4 << 20
+"""Wide values are decoded in smaller pieces in Python, whose columns take about this much memory."""
 _NATIVE_MIN: Final = 32
 """Fewer values are decoded faster in Python."""
 _NO_BYTE: Final = -1
@@ -92,8 +95,14 @@ def _divided(positions: Positions, keys: Any) -> list[Positions]:
 
 
 def decoded(group: Encoded) -> tuple[Decoded, dict[int, str]]:
-    """Decode a group into its writer's fields. Failures are left out, and their reasons returned by row index."""
+    """Decode a group into its writer's fields. Failures are left out, and their reasons returned by row index.
+
+    Raises TooLargeError if the values exceed the caller's allowance.
+    """
     fields = group.writer.fields
+    spend(len(group.positions) * null_bytes(fields))
+    if sizes := getattr(group.writer, "sizes", None):
+        sizes.spend(group.payloads)
     misfits: dict[int, str] = {}
     parts, declined = decoded_natively(group)
     parts += decoded_in_python(declined, partial(pa.array, type=fields), misfits)
@@ -121,8 +130,9 @@ def decoded_in_python(
     group: Encoded, to_array: Callable[[list[Any]], pa.Array], misfits: dict[int, str]
 ) -> Iterator[Decoded]:
     """Decode values into Python objects, and those with ``to_array``. Add failures to ``misfits``."""
-    for first in range(0, len(group.positions), _PIECE_MAX):
-        piece = slice(first, first + _PIECE_MAX)
+    count = min(_PIECE_MAX, 1 + _PYTHON_PIECE_BYTES // null_bytes(group.writer.fields))
+    for first in range(0, len(group.positions), count):
+        piece = slice(first, first + count)
         objects: dict[int, Any] = {}
         for position, payload in zip(group.positions[piece].tolist(), group.payloads[piece].to_pylist(), strict=True):
             try:

@@ -12,6 +12,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from raylog.values.allowance import null_bytes, spend
 from raylog.values.field_marks import BRANCH, role_of
 from raylog.values.native import NativeDecoder, Positions
 from raylog.values.native.arrays import SECONDS_PER_DAY, bytes_of, owners, python_years
@@ -99,7 +100,7 @@ class _Readers:
         if kind == "string" and wanted == pa.string():
             return _strings
         if kind == "enum" and wanted == pa.string() and schema["symbols"]:
-            return partial(_symbols, pa.array(schema["symbols"], pa.string()))
+            return partial(_symbols, pa.array(schema["symbols"], pa.string()), max(map(len, schema["symbols"])))
         if kind == "bytes" or (kind == "fixed" and schema["size"] > 0):
             read = _bytes if kind == "bytes" else partial(_fixed, schema["size"])
             if pa.types.is_decimal128(wanted):
@@ -149,7 +150,8 @@ def _floats(wanted: pa.DataType, written: pa.DataType, cursor: Cursor) -> pa.Arr
     return _fixed(written.byte_width, cursor).cast(pa.binary(written.byte_width)).view(written).cast(wanted)
 
 
-def _symbols(symbols: pa.Array, cursor: Cursor) -> pa.Array:
+def _symbols(symbols: pa.Array, longest_bytes: int, cursor: Cursor) -> pa.Array:
+    spend(len(cursor) * longest_bytes)
     return symbols.take(cursor.within(cursor.long(), 0, len(symbols) - 1))
 
 
@@ -233,9 +235,11 @@ def _lists(wanted: pa.ListType, read: Read, cursor: Cursor) -> pa.Array:
     """Read the first item of all arrays, then the second, and so on."""
     items = [pa.nulls(0, wanted.value_type)]
     rows: list[Positions] = [np.empty(0, np.int64)]
+    item_bytes = null_bytes(wanted.value_type)
     counts = _block_counts(cursor)
     active = np.flatnonzero(counts)
     while len(active) and cursor.may_step(len(active)):
+        spend(len(active) * item_bytes)
         fork = cursor.fork(active)
         before = fork.left_bytes
         items.append(read(fork))
