@@ -41,7 +41,7 @@ _RECORD_RETRIES: Final = 2
 """Retries before a failing record is rejected, in case the cause was transient."""
 _REFUSALS_MAX: Final = 20
 """Once the catalog has refused this many layouts in a round, no other is proposed."""
-BUFFER_BYTES: Final = 128 << 20
+BUFFER_BYTES: Final = 96 << 20
 """The memory for the rows that are written together. Writing makes up to two more copies of them."""
 
 Write = Callable[[Target, pa.Table], Sequence[Any]]
@@ -223,11 +223,10 @@ class RowWriter:
             if count < len(records):
                 waiting.append(records.slice(count))
             size_bytes = rows.nbytes
-            if (
-                buffered
-                and len(rows)
-                and (buffered[0].schema != rows.schema or buffered_bytes + size_bytes > BUFFER_BYTES)
-            ):
+            if buffered and buffered_bytes + size_bytes > BUFFER_BYTES:
+                flush()
+                pa.default_memory_pool().release_unused()  # the decoders' own allocators cannot reuse that memory
+            elif buffered and len(rows) and buffered[0].schema != rows.schema:
                 flush()
             if needed != layout and (evolved := table.evolved(needed)).shape != table.shape:
                 self._check_allowed(evolved.shape)

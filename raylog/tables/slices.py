@@ -9,7 +9,7 @@ from raylog.tables.columns import Columns, Rows, rejected
 from raylog.tables.layout import Layout
 from raylog.values.allowance import Allowance, TooLargeError, null_bytes, within
 
-_SLICE_BYTES: Final = 64 << 20
+_SLICE_BYTES: Final = 48 << 20
 """The allowance for a slice's decoded values and rows together. Copies make the peak two or three times as high."""
 _RECORD_BYTES: Final = 256 << 20
 """The allowance for a slice of one record, which is rejected if it needs more."""

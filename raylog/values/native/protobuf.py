@@ -80,7 +80,8 @@ def _decode(
     batch.DiscardUnknownFields()
     values = handler.list_to_record_batch([batch.SerializePartialToString()]).column(0).values
     assert len(values) == len(positions)
-    return _accepted(convert, positions, values)
+    # Without a copy, any one column would keep all of ptars' oversized buffers, which its size does not reveal.
+    return _accepted(convert, positions, pa.concat_arrays([values]))
 
 
 def _framed(payloads: pa.Array) -> pa.Array:

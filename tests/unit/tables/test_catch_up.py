@@ -19,6 +19,7 @@ from raylog.model.settings.topic_config import effective
 from raylog.partition.compaction import Piece
 from raylog.partition.offset_index import IndexEntry
 from raylog.tables import catch_up, merging
+from raylog.tables.modes import Appends
 from raylog.tables.planner import Hints, partition_of, portions, task_count
 from raylog.tables.tasks import CrashedError
 from raylog.tables.topic_tables import TopicTables
@@ -223,3 +224,22 @@ def test_tasks_merge_small_files_and_keep_null_lists(catalog, tasks, monkeypatch
     (file,) = task.result()
     assert pq.ParquetFile(file.file_path.removeprefix("file://")).read()["a"].to_pylist() == [*lists, None]
     assert offsets_in(catalog, "orders") == [(0, at) for at in range(4)]
+
+
+def write_all_but_3(target, rows):
+    if 3 in rows["a"].to_pylist():
+        raise ValueError("unforeseen")
+    return target.write(rows)
+
+
+@pytest.mark.long
+def test_a_write_that_fails_after_its_first_files_leaves_none_of_them(catalog, tasks, monkeypatch, tmp_path):
+    monkeypatch.setattr(Appends, "write", property(lambda _: write_all_but_3))
+    monkeypatch.setattr("raylog.tables.portions.BUFFER_BYTES", 1)
+    open_tables(catalog, partitioning="none").create_rejected()
+    assert not write(catalog, [[{"a": at} for at in range(4)]], tasks)
+    assert offsets_in(catalog, "orders") == [(0, 0), (0, 1), (0, 2)]
+    assert offsets_in(catalog, "orders_rejected") == [(0, 3)]
+    tables = (catalog.load_table(("shop", name)) for name in ("orders", "orders_rejected"))
+    used = {task.file.file_path.removeprefix("file://") for table in tables for task in table.scan().plan_files()}
+    assert set(map(str, tmp_path.rglob("*.parquet"))) == used
