@@ -19,7 +19,7 @@ _MORE: Final = 0x80
 _VARINT_BITS_MAX: Final = 70
 _ORDINARY_GROWTH: Final = 32
 """An upper bound of up to this multiple of the encoded size is used as it is, because an exact count is slow."""
-_BLOCK_BYTES: Final = 1 << 16
+_BLOCK_BYTES: Final = 1 << 18
 
 
 class _Field(NamedTuple):
@@ -52,15 +52,19 @@ class MessageSizes:
         spend(len(payloads) * self._default_bytes)
         data, bounds = bytes_of(payloads)
         data = data[bounds[0] : bounds[-1]]
-        blocks = (data[at : at + _BLOCK_BYTES] for at in range(0, len(data), _BLOCK_BYTES))
-        by_tags = sum(int(self._by_tag.take(block).sum()) for block in blocks) if self._by_tag.any() else 0
-        bound = by_tags + len(data) * self._by_packed_byte
+        bound = self._bound_by_tags(data) + len(data) * self._by_packed_byte
         if bound <= _ORDINARY_GROWTH * len(data) and (len(payloads) > 1 or bound <= left // _ORDINARY_GROWTH):
             spend(bound)
             return
         for payload in payloads.to_pylist():
             with suppress(IndexError, CorruptError, RecursionError):  # the parser stops there too
                 _count(self._fields, payload, 0, len(payload))
+
+    def _bound_by_tags(self, data: Any) -> int:
+        """Return the memory that the fields would need if every byte that can begin one of their tags did so."""
+        tags = np.flatnonzero(self._by_tag).tolist()
+        blocks = (data[at : at + _BLOCK_BYTES] for at in range(0, len(data), _BLOCK_BYTES))
+        return sum(int(self._by_tag[tag] * np.count_nonzero(block == tag)) for block in blocks for tag in tags)
 
     def _of_columns(self, message: Any, columns: pa.StructType) -> dict[int, _Field]:
         types = {field.number: column.type for field, column in zip(message.fields, columns, strict=False)}
