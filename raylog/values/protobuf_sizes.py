@@ -17,6 +17,8 @@ from raylog.values.native.arrays import bytes_of
 _VARINT, _FIXED_64, _SIZED, _GROUP, _GROUP_END, _FIXED_32 = range(6)
 _MORE: Final = 0x80
 _VARINT_BITS_MAX: Final = 70
+_FREE_GROWTH: Final = 8
+"""This multiple of the encoded size is not counted, because the bytes of any text resemble tags that often."""
 _ORDINARY_GROWTH: Final = 32
 """An upper bound of up to this multiple of the encoded size is used as it is, because an exact count is slow."""
 _BLOCK_BYTES: Final = 1 << 18
@@ -52,7 +54,7 @@ class MessageSizes:
         spend(len(payloads) * self._default_bytes)
         data, bounds = bytes_of(payloads)
         data = data[bounds[0] : bounds[-1]]
-        bound = self._bound_by_tags(data) + len(data) * self._by_packed_byte
+        bound = max(0, self._bound_by_tags(data) - _FREE_GROWTH * len(data)) + len(data) * self._by_packed_byte
         if bound <= _ORDINARY_GROWTH * len(data) and (len(payloads) > 1 or bound <= left // _ORDINARY_GROWTH):
             spend(bound)
             return
