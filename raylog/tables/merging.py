@@ -13,7 +13,6 @@ from pyiceberg.table import FileScanTask, Table
 from pyiceberg.types import IcebergType, ListType, MapType, NestedField, StructType
 
 from raylog.tables.planner import Hints
-from raylog.tables.portions import BUFFER_BYTES
 from raylog.tables.target import Target
 from raylog.tables.tasks import IN_PROCESS, Tasks, results
 from raylog.tables.topic_table import MERGE, TopicTable
@@ -24,7 +23,9 @@ _SMALL_BYTES: Final = 16 << 20
 _FILES_MIN: Final = 8
 _MERGED_BYTES: Final = 64 << 20
 """The total file size to merge in one task. A file counts as larger if its rows take a greater share of
-``BUFFER_BYTES``."""
+``_ROWS_BYTES``."""
+_ROWS_BYTES: Final = 128 << 20
+"""The memory for the rows of one merged file. Sorting and writing copy them."""
 _IN_PROCESS_BYTES: Final = 4 << 20
 _GROUPS_PER_COMMIT: Final = 16
 
@@ -61,7 +62,7 @@ def _small_files(table: Table) -> Iterator[list[FileScanTask]]:
         memory_bytes += sum(
             item_bytes * min(filter(None, map(counts.get, ids)), default=0) for item_bytes, ids in items
         )
-        size_bytes = max(file.file_size_in_bytes, memory_bytes * _MERGED_BYTES // BUFFER_BYTES)
+        size_bytes = max(file.file_size_in_bytes, memory_bytes * _MERGED_BYTES // _ROWS_BYTES)
         if size_bytes < _SMALL_BYTES:
             partitions[file.spec_id, file.partition].append((task, size_bytes))
     for small in partitions.values():
@@ -105,7 +106,7 @@ def _merge(table: Target, files: Sequence[FileScanTask]) -> list[DataFile]:
     for file in files:
         buffered.append(scan.to_table([file]))
         size_bytes += buffered[-1].nbytes
-        if size_bytes >= BUFFER_BYTES or file is files[-1]:
+        if size_bytes >= _ROWS_BYTES or file is files[-1]:
             rows, buffered, size_bytes = pa.concat_tables(buffered, promote_options="permissive"), [], 0
             rows = rows.sort_by([("partition", "ascending"), ("offset", "ascending")])
             merged += table.write(rows)

@@ -41,7 +41,7 @@ _RECORD_RETRIES: Final = 2
 """Retries before a failing record is rejected, in case the cause was transient."""
 _REFUSALS_MAX: Final = 20
 """Once the catalog has refused this many layouts in a round, no other is proposed."""
-BUFFER_BYTES: Final = 96 << 20
+BUFFER_BYTES: Final = 64 << 20
 """The memory for the rows that are written together. Writing makes up to two more copies of them."""
 
 Write = Callable[[Target, pa.Table], Sequence[Any]]

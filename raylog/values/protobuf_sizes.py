@@ -38,7 +38,7 @@ class MessageSizes:
         """``fields`` has the columns of the message descriptor ``message``."""
         self._as_text: dict[str, dict[int, _Field]] = {}
         self._waiting: list[Any] = []
-        self._by_tag = np.zeros(256, np.int64)
+        self._by_tag: Any = np.zeros(256, np.int64)
         """The most memory that a field can need whose tag begins with a byte."""
         self._by_packed_byte = 0
         self._fields = self._of_columns(message, fields)

@@ -37,7 +37,7 @@ def small_limits(monkeypatch):
     monkeypatch.setattr(slices, "_RECORD_BYTES", 2 * LIMIT_BYTES)
     monkeypatch.setattr(writer_groups, "_PYTHON_PIECE_BYTES", LIMIT_BYTES // 16)
     monkeypatch.setattr(portions, "BUFFER_BYTES", 2 * LIMIT_BYTES)
-    monkeypatch.setattr(merging, "BUFFER_BYTES", 2 * LIMIT_BYTES)
+    monkeypatch.setattr(merging, "_ROWS_BYTES", 2 * LIMIT_BYTES)
 
 
 @pytest.fixture
