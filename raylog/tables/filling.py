@@ -9,6 +9,7 @@ from raylog.tables.identities import recognised
 from raylog.tables.layout import LIST, MAP, SCALAR, STRUCT, UNION, Column
 from raylog.tables.sources import OTHER, VARIANTS, Source, python_objects
 from raylog.values import field_marks as marks
+from raylog.values.allowance import null_bytes, spend
 from raylog.values.column_types import normalised, widened
 from raylog.values.exact_casts import exact_cast, is_convertible
 from raylog.values.json_text import json_text
@@ -47,6 +48,7 @@ def filled(column: Column, source: Source) -> pa.Array | None:
         found = filled_fields(column, source)
         arrays = [found[one.name] if one.name in found else pa.nulls(len(values), one.type) for one in column.children]
         return pa.StructArray.from_arrays(arrays, [one.name for one in column.children], mask=mask)
+    spend(len(source.children[0].values) * null_bytes(column.children[0].type))
     if (items := filled(column.children[0], source.children[0])) is None:
         return None
     offsets, type_ = values.offsets.cast(pa.int32()), column.around(items.type)

@@ -14,6 +14,7 @@ from raylog.tables.growth import Growth
 from raylog.tables.identities import Identity
 from raylog.tables.layout import SCALAR, Layout
 from raylog.tables.sources import Source, source_of
+from raylog.values.allowance import null_bytes, spend
 
 _RECORD_TYPE: Final = Identity("_record_type", "type")
 
@@ -46,6 +47,7 @@ def fit(layout: Layout, own: pa.Table, parts: Sequence[Part]) -> tuple[pa.Table,
             growth.hold(growth.root, source)
     grown = replace(layout, root=growth.root, record_type=record_type)
     grown = layout if grown == layout else grown
+    spend(len(own) * null_bytes(grown.root.type))
     used = [(part, source) for part, source in zip(parts, sources, strict=True) if len(part.values)]
     pieces = [(len(part.values), filled_fields(grown.root, source)) for part, source in used]
     order = _order([part for part, _ in used], len(own))

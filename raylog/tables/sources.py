@@ -12,6 +12,7 @@ import pyarrow.compute as pc
 from raylog.tables.identities import Identity
 from raylog.tables.layout import JSON, LIST, MAP, SCALAR, STRUCT, UNION
 from raylog.values import field_marks as marks
+from raylog.values.allowance import FIELD_BYTES, spend
 from raylog.values.column_types import is_list, normalised
 from raylog.values.exact_casts import readable_times
 from raylog.values.field_marks import mark
@@ -160,6 +161,7 @@ def python_objects(fields: Sequence[Source]) -> list[dict[str, Any]]:
     """Return each row's fields that are not null, by name."""
     objects: list[dict[str, Any]] = [{} for _ in range(len(fields[0].values))]
     for source in fields:
+        spend((len(source.values) - source.values.null_count) * (FIELD_BYTES + len(source.identity.name)))
         for found, value in zip(objects, _python_values(source), strict=True):
             if value is not None:
                 found.update(value if source.identity == OTHER else {source.identity.name: value})

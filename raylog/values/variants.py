@@ -10,6 +10,8 @@ from typing import Any, Final
 import numpy as np
 import pyarrow as pa
 
+from raylog.values.allowance import null_bytes, spend
+
 JSON_TEXT: Final = pa.json_()
 """The type of values that no column type can hold, such as an array of both numbers and strings."""
 
@@ -53,6 +55,7 @@ def spread(values: pa.Array, positions: Any, length: int) -> pa.Array:
     """Return an array of ``length`` rows that has ``values`` at the ascending ``positions``, and null elsewhere."""
     if len(values) == length:
         return values
+    spend(length * null_bytes(values.type))
     sources = np.full(length, -1)
     sources[positions] = np.arange(len(values))
     return values.take(pa.array(sources, mask=sources < 0))

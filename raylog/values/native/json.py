@@ -8,7 +8,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from pyarrow.json import ParseOptions, ReadOptions, read_json
 
+from raylog.values.allowance import null_bytes, spend, widest_item_bytes
 from raylog.values.native import Positions
+from raylog.values.native.arrays import bytes_of
 from raylog.values.native.json_maps import MapsAsArrays, without_maps
 
 _ODD_VALUES_MAX: Final = 4
@@ -21,6 +23,7 @@ def objects_of(texts: pa.Array, fields: pa.StructType) -> tuple[Positions, pa.St
 
     Return None if more than a few values are different, or if the parser does not say which.
     """
+    spend(len(texts) * null_bytes(fields) + _items_bytes(texts, fields))
     kept = np.arange(len(texts))
     for left_out in range(min(_ODD_VALUES_MAX + 1, len(texts))):
         try:
@@ -31,6 +34,15 @@ def objects_of(texts: pa.Array, fields: pa.StructType) -> tuple[Positions, pa.St
                 break
             kept = np.delete(kept, int(row[1]))
     return None
+
+
+def _items_bytes(texts: pa.Array, fields: pa.StructType) -> int:
+    """Return an upper bound of the memory for the objects and nulls in lists, which take space in every column."""
+    if not (item_bytes := widest_item_bytes(fields)):
+        return 0
+    data, bounds = bytes_of(texts)
+    text: bytes = data[bounds[0] : bounds[-1]].tobytes()
+    return (text.count(b"{") + text.count(b"null")) * item_bytes
 
 
 def _all_objects(texts: pa.Array, fields: pa.StructType) -> pa.StructArray:

@@ -3,6 +3,7 @@
 The limits are scaled down, and the measure is the peak of Arrow's allocations plus that of Python's.
 """
 
+import json
 import tracemalloc
 from contextlib import contextmanager
 from dataclasses import replace
@@ -144,7 +145,45 @@ def narrow_after_wide(registry):
     return first + in_avro(registry, record_type(n0="long"), {"n0": 1}, number=2) * 20_000
 
 
+def narrow_items_after_wide(registry):
+    def schema(**fields):
+        return record_type(items={"type": "array", "items": record_type("E", **fields)})
+
+    wide = {f"n{n}": "long" for n in range(WIDTH)}
+    first = in_avro(registry, schema(**wide), {"items": [dict.fromkeys(wide, 1)]})
+    return first + in_avro(registry, schema(n0="long"), {"items": [{"n0": 1}] * 10}, number=2) * 2_000
+
+
+def many_schemas(registry):
+    schemas = (record_type(**{f"n{n}_{at}": "long" for at in range(10)}) for n in range(WIDTH // 10))
+    values = [
+        in_avro(registry, schema, {field["name"]: 1 for field in schema["fields"]}, number=number)[0]
+        for number, schema in enumerate(schemas, 1)
+    ]
+    return values * 2_000
+
+
+def in_json(registry, schema, *values):
+    registry.add(1, schema, schemaType="JSON")
+    return [b"\0\0\0\0\1" + json.dumps(value).encode() for value in values]
+
+
+def sparse_json(registry):
+    return in_json(registry, {}, *({f"n{n}": 1} for n in range(WIDTH))) * 200
+
+
+def json_items(registry):
+    item = {"type": "object", "properties": {f"n{n}": {"type": "integer"} for n in range(WIDTH)}}
+    schema = {"type": "object", "properties": {"items": {"type": "array", "items": item}}}
+    wide, narrow = in_json(registry, schema, {"items": [dict.fromkeys(item["properties"], 1)]}, {"items": [{}] * 100})
+    return [wide] * 520 + [narrow] * 200
+
+
 CASES = [
+    narrow_items_after_wide,
+    many_schemas,
+    sparse_json,
+    json_items,
     protobuf_oneof,
     protobuf_items,
     protobuf_enum_names,
