@@ -4,7 +4,6 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial, reduce
-from typing import Final
 from uuid import UUID
 
 import pyarrow as pa
@@ -13,18 +12,16 @@ from raylog.client.cluster import Cluster
 from raylog.client.decoding import with_header_id
 from raylog.client.recent_records import recent_records
 from raylog.client.schemas import SchemasTopic
-from raylog.model.errors import InvalidError, NotFoundError
+from raylog.model.errors import InvalidError
 from raylog.model.sent import sent
 from raylog.registry.http_client import HttpRegistry
-from raylog.registry.schema import LATEST, PROTOBUF, Resolved, resolve
+from raylog.registry.schema import PROTOBUF, Resolved
 from raylog.registry.settings import without_alias
-from raylog.registry.sources import SchemaSource, StoredSchemas
+from raylog.registry.sources import StoredSchemas
 from raylog.registry.subjects import context_of
 from raylog.values.column_types import MisfitError, widened
-from raylog.values.registered import RegisteredSchema, registered_schema
+from raylog.values.registered import RegisteredSchema
 from raylog.values.schema_registry import SchemaRegistry, schema_id
-
-_REFERENCES_MAX: Final = 500
 
 
 @sent()
@@ -47,22 +44,12 @@ class Registered:
         The schemas come from the registry at ``url``, or from the cluster's own if that is None. Raises InvalidError or
         RetryError.
         """
-        source = _own_schemas(topics, cluster) if url is None else HttpRegistry(url)
-        registry, latest, types = SchemaRegistry(source), {}, []
+        registry = SchemaRegistry(_own_schemas(topics, cluster) if url is None else HttpRegistry(url))
+        latest, types = {}, []
         for topic in topics:
-            latest[topic], schema = _latest(topic, source)
+            latest[topic], schema = registry.newest(topic)
             types.append(_fields_of(topic, schema, registry, cluster, latest[topic] if follow_renames else None))
         return cls(fields=_merged(types), registry=registry, latest=latest, follow_renames=follow_renames)
-
-
-def _latest(topic: str, source: SchemaSource) -> tuple[Resolved, RegisteredSchema]:
-    """Return the latest schema of ``<topic>-value``, the default subject, and its decoder."""
-    subject = f"{topic}-value"
-    try:
-        schema = resolve(source.version(subject, LATEST), context_of(subject), source.version, _REFERENCES_MAX)
-        return schema, registered_schema(schema)
-    except (NotFoundError, MisfitError) as error:
-        raise InvalidError(f"The registry has no usable schema for the subject '{subject}': {error}") from error
 
 
 def _own_schemas(topics: Sequence[str], cluster: Cluster) -> StoredSchemas:

@@ -133,11 +133,12 @@ class SchemaRegistry:
         """Drop failed lookups from the cache, because a missing schema may have been registered since."""
         self._misfits = {}
 
-    def newest(self, topic: str) -> RegisteredSchema:
-        """Return the latest schema of ``<topic>-value``, the default subject."""
+    def newest(self, topic: str) -> tuple[Resolved, RegisteredSchema]:
+        """Return the latest schema of ``<topic>-value``, the default subject, and its decoder."""
         subject = f"{topic}-value"
         try:
-            return registered_schema(self._resolve(subject, self._source.version(subject, LATEST)))
+            schema = self._resolve(subject, self._source.version(subject, LATEST))
+            return schema, registered_schema(schema)
         except (NotFoundError, MisfitError) as error:
             raise InvalidError(f"The registry has no usable schema for the subject '{subject}': {error}") from error
 
