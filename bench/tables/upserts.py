@@ -54,7 +54,7 @@ _HEADINGS: Final = ["table", "updates", "requests", "median s", "highest s", "CP
 
 
 def upserts(scale: float) -> frame.Table:
-    commits, table = round(1_000 * scale), [_HEADINGS]
+    commits, table = round(200 * scale), [_HEADINGS]
     with _loaded(round(2_000_000 * scale)) as (orders, bucket):
         table += (_measure(orders, bucket, f"{orders.rows:,} rows", updates) for updates in (_SMALL_ROWS, _UPDATES))
         orders.age(commits)
