@@ -1,7 +1,7 @@
 """Stops a database mirror whose primary key has changed, because its changes would no longer find their rows."""
 
 import json
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
@@ -37,12 +37,14 @@ def sightings(changes: pa.Table) -> Iterator[Sighting]:
 
 
 def check_key(
-    table: TopicTable, files: Sequence[LiveFile], seen: Iterable[Sighting], truncations: Truncations
+    table: TopicTable, files: Sequence[LiveFile], seen: Sequence[Sighting], truncations: Truncations
 ) -> dict[str, str]:
     """Return the properties to commit with new changes. Raises InvalidError if their key differs from the rows' key.
 
     A table without rows can take any key, so changes that precede a truncation do not count.
     """
+    if not seen:
+        return {}
     key = _present(table, files)
     if key is not None and is_truncated(key.last, truncations):
         key = None
