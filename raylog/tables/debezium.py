@@ -102,7 +102,8 @@ class Events:
         self._log_positions[positions] = _integers(source, "lsn")
         if pa.types.is_struct(source.type):
             connectors = _field(source, "connector", pa.types.is_string).cast(pa.string())
-            self._omits_nulls[positions] = as_numpy(pc.equal(connectors, "oracle"))
+            # PostgreSQL omits only large values. Other databases omit any unchanged value of a large type.
+            self._omits_nulls[positions] = as_numpy(pc.not_equal(connectors, "postgresql"))
             self._source_tables += _source_tables(source, positions)
         for rows in (_field(part.values, name, pa.types.is_struct) for name in ("before", "after")):
             if rows.null_count < len(rows):

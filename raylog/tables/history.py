@@ -4,7 +4,7 @@ A rollback changes a table's rows but not its properties. Each of Raylog's snaps
 properties that describe its rows, such as the offsets. The property ``raylog.last-commit`` names the latest of these
 snapshots. Other engines' commits and snapshot expiry leave the state valid, as long as the table descends from it.
 
-A state that differs from the last commit's was set by hand, or by an earlier release, and is accepted as it is.
+A state that differs from the last commit's was set by hand, or by an earlier release, and its offsets are accepted.
 Only the table's previous metadata files can show that an earlier release's last commit was undone.
 """
 
@@ -19,14 +19,16 @@ from uuid import uuid4
 from pyiceberg.serializers import FromInputFile
 from pyiceberg.table import Table
 from pyiceberg.table.metadata import TableMetadata
-from pyiceberg.table.snapshots import Snapshot, Summary
+from pyiceberg.table.snapshots import Operation, Snapshot, Summary
 
 OFFSETS: Final = "raylog.offsets"
 LAST_COMMIT: Final = "raylog.last-commit"
+_OF_ROWS: Final = ("raylog.truncations", "raylog.primary-key", "raylog.source-tables", "raylog.missing-values")
+"""What an upsert table remembers of its rows. Unlike the offsets, no user sets it."""
 STATE: Final = (
     OFFSETS,
     "raylog.baselines",
-    "raylog.truncations",
+    *_OF_ROWS,
     "raylog.retry.done",
     "raylog.retry.moved",
     "raylog.retry.total",
@@ -143,6 +145,24 @@ def find_rollback(table: Table) -> Rollback | None:
         # The user has reset the offsets after a rollback from which Raylog had already resumed.
         return Rollback(state=recorded_state(table, table.current_snapshot()), undone_id=current_id)
     return _History(table).rollback_of_earlier_release()
+
+
+def state_with_chosen_offsets(table: Table) -> State | None:
+    """Return the state for a table whose offsets a user has set after a rollback, if its other properties still
+    describe rows that the rollback has undone."""
+    current = table.current_snapshot()
+    # An upsert table has sequence numbers, and its last one stays if the undone snapshots expire.
+    if current is None or table.format_version < 2 or position(current)[0] == table.metadata.last_sequence_number:
+        return None
+    for snapshot in ancestors({one.snapshot_id: one for one in table.snapshots()}, current.snapshot_id):
+        if (recorded := recorded_state(table, snapshot)) is not None:
+            present = state_of(table.properties)
+            state = {name: value for name, value in present.items() if name not in _OF_ROWS}
+            state |= {name: value for name, value in recorded.items() if name in _OF_ROWS}
+            return None if state == present else state
+        if snapshot.summary is None or snapshot.summary.operation != Operation.REPLACE:  # it may have changed rows
+            break
+    return None
 
 
 class _History:

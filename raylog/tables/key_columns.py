@@ -39,6 +39,7 @@ _SYNTAXES: Final = {
 """The kind and the pattern of each type of JSON value."""
 _TIMES: Final = {
     "date": r"[-+]?\d+-\d\d-\d\d",
+    "date with time zone": r"[-+]?\d+-\d\d-\d\d[-+Z].*",
     "timestamp": r".+T[\d:.]+",
     "timestamp with time zone": r".+T.+",
     "time": r"\d\d:[\d:.]+",
@@ -100,8 +101,14 @@ def _kind(value: Any, shape: Shape) -> str:
     if syntax != _STRING:
         return "number" if syntax == _INTEGER else syntax
     if shape.encoding in LOGICAL_TYPES or pa.types.is_temporal(type_):
-        return next((kind for kind, pattern in _TIMES.items() if re.fullmatch(pattern, value)), "text")
+        return _time_kind(value, LOGICAL_TYPES[shape.encoding].column if shape.encoding in LOGICAL_TYPES else type_)
     return "binary" if pa.types.is_binary(type_) else "text"
+
+
+def _time_kind(text: str, type_: pa.DataType) -> str:
+    """A value such as ``infinity`` does not reveal its kind. A time beyond its day, such as 24:00, has a date."""
+    kind = next((kind for kind, pattern in _TIMES.items() if re.fullmatch(pattern, text)), _STRING)
+    return "time" if kind == "timestamp" and not pa.types.is_timestamp(type_) else kind
 
 
 def continued(old: KeyColumns, new: KeyColumns) -> KeyColumns | None:

@@ -15,6 +15,7 @@ from raylog.tables.history import (
     find_rollback,
     recorded_state,
     state_of,
+    state_with_chosen_offsets,
 )
 from raylog.tables.remedies import NEW_TABLE
 from raylog.tables.retry import is_moving, moved_count, removed_count
@@ -41,6 +42,8 @@ def resume(main: TopicTable, rejected: TopicTable | None, missing: Missing) -> N
         if is_retry_lost:
             raise _stopped(main, rollback, "it lacks retried records that the table of rejected records no longer has")
         main.resume(state)
+    elif (chosen := state_with_chosen_offsets(main.table)) is not None:
+        main.resume(chosen)
     if rejected is not None and before_retry is not None:
         if not main.rebase():  # the retry may instead be newer than this writer's view of the main table
             raise RetryError("Another writer has changed the table while it was being opened.")

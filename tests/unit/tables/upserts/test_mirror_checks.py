@@ -94,10 +94,11 @@ class Mirror:
         """Make the table one that an earlier release wrote."""
         self.remove("raylog.primary-key", "raylog.source-tables")
 
-    def roll_back(self, earlier):
+    def roll_back(self, earlier, offsets=None):
         table = self.open().main.table
         table.manage_snapshots().rollback_to_snapshot(earlier.table.current_snapshot().snapshot_id).commit()
-        table.transaction().set_properties({"raylog.offsets": json.dumps(earlier.offsets)}).commit_transaction()
+        if offsets is not None:
+            table.transaction().set_properties({"raylog.offsets": json.dumps(offsets)}).commit_transaction()
 
 
 @pytest.fixture
@@ -190,6 +191,38 @@ def test_a_rollback_restores_the_sources_and_the_key(mirror):
     assert mirror.rows("id", "tenant") == [(3, 7)]
 
 
+@long
+@pytest.mark.parametrize("offsets", [None, {0: 2}, {0: 4}])
+def test_a_rollback_restores_the_sources_that_a_truncation_had_emptied(mirror, offsets):
+    mirror.commit([mirror.insert(1, table="a"), mirror.insert(2, table="b")])
+    earlier = mirror.open().main
+    mirror.commit([mirror.event("t", table=name) for name in "ab"])
+    mirror.commit([mirror.insert(3, table="a")])
+    mirror.roll_back(earlier, offsets)
+    mirror.stops(_TRUNCATED, [mirror.event("t", table="a")])
+
+
+@long
+def test_a_truncation_that_is_rolled_back_and_skipped_has_no_effect(mirror):
+    mirror.commit([mirror.event("c", {"id": 1}, {"note": "large"})])
+    earlier = mirror.open().main
+    mirror.commit([mirror.event("t"), mirror.insert(2)])
+    mirror.roll_back(earlier, {0: 2})
+    mirror.stops(_KEY_CHANGED, [mirror.event("u", {"id": 1, "tenant": 7})])
+    mirror.commit([mirror.insert(2), mirror.event("u", {"id": 1}, {"note": _GONE})])
+    assert (mirror.rows("id", "note"), mirror.open().offsets) == ([(1, "large"), (2, None)], {0: 4})
+
+
+@long
+@pytest.mark.parametrize("offsets", [None, {0: 9}])
+def test_a_rollback_restores_the_warning_about_missing_values(mirror, offsets):
+    mirror.commit([mirror.event("u", {"id": 1}, {"note": _GONE})])
+    earlier = mirror.open().main
+    mirror.commit([mirror.event("r", {"id": 1}, {"note": "large"})])
+    mirror.roll_back(earlier, offsets)
+    assert len(mirror.warnings()) == 1
+
+
 _ROW = {"id": 1, "code": 2}
 _KEY_CHANGES = {
     "added": ("u", _ROW, None),
@@ -259,6 +292,7 @@ def plain(**key):
 
 
 _DAY, _MS, _US = (f"io.debezium.time.{name}" for name in ("Date", "Timestamp", "MicroTimestamp"))
+_TIME, _ZONED, _ISO_DAY = (f"io.debezium.time.{name}" for name in ("MicroTime", "ZonedTimestamp", "IsoDate"))
 _DECIMAL = "org.apache.kafka.connect.data.Decimal"
 _WITH_BYTES = "int32 id = 1; bytes b = 2; double d = 3;"
 
@@ -276,7 +310,8 @@ _WITH_BYTES = "int32 id = 1; bytes b = 2; double d = 3;"
         (connect("a", "string"), connect("YQ==", "bytes"), False),
         (connect(1, "int32", _DAY), connect(86_400_000, "int64", _MS), False),
         (connect(1, "int32", _DAY), plain(id=1), False),
-        (connect(0, "int64", _US), connect("1970-01-01T00:00:00Z", "string", "io.debezium.time.ZonedTimestamp"), False),
+        (connect(0, "int64", _US), connect("1970-01-01T00:00:00Z", "string", _ZONED), False),
+        (connect(0, "int32", _DAY), connect("1970-01-01Z", "string", _ISO_DAY), False),
         (plain(a=1, b='",\\'), plain(b='",\\', a=1), True),
         (plain(a=1, b=2), plain(a=1), False),
         (plain(a=1, b=2), plain(a=1, c=2), False),
@@ -303,10 +338,13 @@ def test_a_key_continues_exactly_if_its_canonical_form_does(old, new, is_same):
     "keys",
     [
         (plain(a=None, b=1), plain(a="x", b=None)),
+        (connect("2020-01-01T00:00:00Z", "string", _ZONED), connect("infinity", "string", _ZONED)),
+        (connect(0, "int64", _TIME), connect(86_400_000_000, "int64", _TIME)),
         (protobuf(_WITH_BYTES, b""), protobuf(_WITH_BYTES, b"\x08\x01\x12\x01a\x19" + b"\x01" * 8)),
     ],
 )
-def test_null_and_default_values_are_no_change_of_the_key(keys):
+def test_null_default_and_extreme_values_are_no_change_of_the_key(keys):
+    assert continued(*(described(key)[1][0] for key in keys)) is not None
     assert continued(*described(*keys)[1]) is not None
 
 
@@ -368,8 +406,8 @@ def test_missing_large_values_are_reported_until_their_rows_have_them(mirror):
 
 
 @long
-@pytest.mark.parametrize(("connector", "warnings"), [("oracle", 0), ("postgresql", 1)])
-def test_only_oracle_omits_an_unchanged_null(mirror, connector, warnings):
+@pytest.mark.parametrize(("connector", "warnings"), [("oracle", 0), ("sqlserver", 0), ("mysql", 0), ("postgresql", 1)])
+def test_only_postgresql_never_omits_an_unchanged_null(mirror, connector, warnings):
     mirror.commit([mirror.event("c", {"id": 1}, {"note": "a"}), mirror.event("c", {"id": 2}, {"note": None})])
     mirror.commit([mirror.event("u", {"id": 2}, {"note": _GONE}, connector=connector)])
     assert len(mirror.warnings()) == warnings
