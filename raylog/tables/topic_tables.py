@@ -84,7 +84,7 @@ class TopicTables:
             table = table or TopicTable.create(catalog, place, owner, journal.SCHEMA)
             rollbacks.accept(table)
             self._repair(table)
-            self._mode = Upserts(settings, table, self._expects_late_changes)
+            self._mode = Upserts(settings, table, self._expects_late_changes, self._rejected_ends)
         self._mode.prepare(self.main)
         self._already_rejected: Mapping[int, pa.Array] = {}
         if self.rejected is not None:
@@ -193,6 +193,9 @@ class TopicTables:
             self.rejected.append([file for one in unfit for file in one.rejected_files], ends)
         self.main.next_properties |= properties
         self._mode.commit(self.main, [output for one in results for output in one.outputs], offsets, self._tasks)
+
+    def _rejected_ends(self) -> Mapping[int, int]:
+        return self.rejected.offsets if self.rejected is not None and self.rejected.size_bytes else {}
 
     def _expects_late_changes(self) -> bool:
         return self._is_behind or (self.rejected is not None and self.rejected.size_bytes > 0)

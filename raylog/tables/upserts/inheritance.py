@@ -2,13 +2,14 @@
 
 A change inherits from its key's previous version. If there is none, the insert of a key change inherits from the old
 key. Partitions are read independently, so a value from another partition or key is *provisional*: a version between the
-two may still arrive. The versions involved are then kept in the journal, and the row is rebuilt if one does.
+two may still arrive. So is a value from before a rejected record, which a retry may apply. The versions involved are
+then kept in the journal, and the row is rebuilt if one arrives.
 """
 
 import heapq
 import math
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Set
+from collections.abc import Callable, Iterable, Iterator, Mapping, Set
 from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Final, NamedTuple
@@ -101,7 +102,8 @@ class Lineage:
 class Histories:
     """The known versions of some keys."""
 
-    def __init__(self, versions: Iterable[Version]) -> None:
+    def __init__(self, versions: Iterable[Version], rejected_ends: Mapping[int, int]) -> None:
+        self._rejected_ends = rejected_ends
         self._rows: dict[tuple[bytes, int, int], Version] = {}
         """The versions that have all their values."""
         self._origins: dict[tuple[bytes, int, int], int] = {}
@@ -136,6 +138,7 @@ class Histories:
             lineage.is_provisional |= previous is None or previous.partition != version.partition
             if previous is None or previous.record in seen:
                 break
+            lineage.is_provisional |= previous.offset < self._rejected_ends.get(previous.partition, 0)
             lineage.versions.append(previous)
             if previous.action == Action.DELETE:
                 break

@@ -87,7 +87,11 @@ class Upserts:
     """The table holds the latest row of each key."""
 
     def __init__(
-        self, settings: TopicConfig, journal_table: TopicTable, expects_late_changes: Callable[[], bool]
+        self,
+        settings: TopicConfig,
+        journal_table: TopicTable,
+        expects_late_changes: Callable[[], bool],
+        rejected_ends: Callable[[], Mapping[int, int]] = dict,
     ) -> None:
         self._copies = settings.table_deletes == "copy-on-write"
         self._is_debezium = settings.table_transform == "debezium"
@@ -95,6 +99,7 @@ class Upserts:
         self._key_form = f"raylog.table.transform={settings.table_transform}, {uses_registry} a registry"
         self._journal = journal_table
         self._expects_late_changes = expects_late_changes
+        self._rejected_ends = rejected_ends
 
     @property
     def write(self) -> Write:
@@ -158,6 +163,7 @@ class Upserts:
             offsets=committed,
             missing=missing_in(table),
             omits_nulls=any(one.omits_nulls for one in staged),
+            rejected_ends=self._rejected_ends(),
         )
         resolved = _resolve(resolver, staged, tasks)
 

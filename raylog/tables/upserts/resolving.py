@@ -5,7 +5,7 @@ afterwards, in one further task.
 """
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Sequence, Set
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final, TypeVar, cast
@@ -74,6 +74,8 @@ class Resolver:
     """The table's rows that are known to lack values."""
     omits_nulls: bool = False
     """Whether an unavailable value can be null in the source."""
+    rejected_ends: Mapping[int, int] = field(default_factory=dict)
+    """By partition, the offset below which there may be rejected records."""
 
     def resolve_range(self, keys: KeyRange) -> Resolved:
         new = find(self.target.io, self.sources, keys, [Origin.NEW])
@@ -144,7 +146,7 @@ class Resolver:
 
     def _inherit(self, versions: pa.Table, winners: pa.Table, resolved: Resolved) -> None:
         """Write the rows of the ``winners`` that inherit values, and the journal entries that later commits need."""
-        histories = Histories(as_versions(versions.filter(~truncated(versions, self.truncations))))
+        histories = Histories(as_versions(versions.filter(~truncated(versions, self.truncations))), self.rejected_ends)
         lineages: list[Lineage] = []
         kept: list[Version] = []
         for winner in as_versions(winners.sort_by(ROW_KEY)):

@@ -413,6 +413,22 @@ def test_only_postgresql_never_omits_an_unchanged_null(mirror, connector, warnin
     assert len(mirror.warnings()) == warnings
 
 
+@long
+@pytest.mark.parametrize("how", ["task", "apart"])
+def test_a_retried_update_supplies_the_large_value_that_later_ones_omit(mirror, how):
+    rows = [(1, "old"), (1.5, "new"), (2, _GONE), (3, _GONE)]
+    events = [mirror.event("u", {"id": 1}, {"n": n, "note": note}) for n, note in rows]
+    mirror.settings["siblings"] = "never"
+    mirror.commit(events[:1])
+    for (portion,) in split(events[1:], how):
+        first = (tables := mirror.open()).offsets[0]
+        tables.add(keyed(*portion, first=first), {0: first + len(portion)})
+    assert mirror.rows("n", "note") == [(3, "old")]
+    mirror.settings |= {"siblings": "auto", "retry": "1"}
+    assert mirror.open().retry.run(lambda: True)
+    assert mirror.rows("n", "note") == [(3, "new")]
+
+
 def lacking(table):
     main = TopicTable(table.table)
     name = main.table.schema().find_column_name
