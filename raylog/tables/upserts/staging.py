@@ -89,7 +89,8 @@ def _needed(changes: pa.Table, lacks_values: np.ndarray) -> np.ndarray:
 
 
 def _write_changes(target: Target, changes: pa.Table) -> Source:
-    columns = [field for field in target.metadata.schema().as_arrow() if field.name in changes.column_names]
+    names = set(changes.column_names)
+    columns = [field for field in target.metadata.schema().as_arrow() if field.name in names]
     schema = pa.schema([*columns, *(with_id(field, n) for n, field in enumerate(MARKS, _MARK_IDS_FROM))])
     ids = {field.name: field_id(field) for field in columns}
     unavailable = [[ids[name] for name in names] if names else None for names in changes[UNAVAILABLE].to_pylist()]
