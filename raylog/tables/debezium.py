@@ -171,7 +171,7 @@ class Events:
     def _key_columns(self, keys: Keys) -> Iterator[tuple[str, Any]]:
         for columns, positions in keys.columns():
             if len(positions):
-                has_key = np.zeros(len(self._operations), bool)
+                has_key: Any = np.zeros(len(self._operations), bool)
                 has_key[positions] = True
                 fields = {name for name, at, one in self._with_values if (has_key[at] & as_numpy(one.is_valid())).any()}
                 yield json.dumps([columns, sorted(fields)]), positions
@@ -205,7 +205,7 @@ def _source_tables(source: pa.Array, positions: Any) -> Iterator[tuple[str, Any]
 def _labels(groups: Iterable[tuple[str, Any]], count: int) -> pa.Array:
     """Return a dictionary array with each text at its positions, and null elsewhere."""
     texts: dict[str, int] = {}
-    codes = np.full(count, -1, np.int32)
+    codes: Any = np.full(count, -1, np.int32)
     for text, positions in groups:
         codes[positions] = texts.setdefault(text, len(texts))
     return pa.DictionaryArray.from_arrays(pa.array(codes, mask=codes < 0), pa.array(list(texts), pa.string()))

@@ -50,9 +50,9 @@ def missing_values(table: TopicTable) -> Iterator[TableWarning]:
     has_unlisted = _UNLISTED in table.table.properties
     if lacking:
         columns = listed(named(names[one]) for one in sorted(set().union(*lacking)))
-        found = f"At least {'1 row lacks' if len(lacking) == 1 else f'{len(lacking)} rows lack'} a value in {columns}."
+        lack = f"At least {'1 row lacks' if len(lacking) == 1 else f'{len(lacking)} rows lack'} a value in {columns}."
     elif has_unlisted:
-        found = "More rows have lacked a value than Raylog can track."
+        lack = "More rows have lacked a value than Raylog can track."
     else:
         return
     end = (
@@ -62,6 +62,6 @@ def missing_values(table: TopicTable) -> Iterator[TableWarning]:
     )
     yield (
         "has nulls in place of large values.",
-        f"{found} Debezium omitted it as unchanged, but the table had no earlier version of the row.",
+        f"{lack} Debezium omitted it as unchanged, but the table had no earlier version of the row.",
         f"Take a new Debezium snapshot of the source table. {end}",
     )

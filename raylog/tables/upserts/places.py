@@ -1,7 +1,7 @@
 """Locates changes in their topic, so that what a mirror remembers can be compared with truncations and offsets."""
 
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Final
+from typing import Any, Final
 
 import numpy as np
 import pyarrow as pa
@@ -20,7 +20,7 @@ def by_value(changes: pa.Table, name: str) -> Iterator[tuple[str, pa.Table]]:
     column, places = changes[name].combine_chunks(), changes.select(_PLACE)
     codes = column.indices.fill_null(-1).to_numpy()
     order = np.argsort(codes, kind="stable")
-    bounds = np.searchsorted(codes[order], np.arange(len(column.dictionary) + 1))
+    bounds: Any = np.searchsorted(codes[order], np.arange(len(column.dictionary) + 1))
     for value, start, end in zip(column.dictionary.to_pylist(), bounds, bounds[1:], strict=False):
         if start < end:
             yield value, places.take(order[start:end])

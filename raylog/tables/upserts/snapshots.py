@@ -20,6 +20,7 @@ from pyiceberg.manifest import (
     ManifestEntryStatus,
     ManifestFile,
     ManifestWriterV2,
+    read_manifest_list,
     write_manifest,
     write_manifest_list,
 )
@@ -73,6 +74,11 @@ class Delta:
         return self
 
 
+@lru_cache(maxsize=4)
+def _manifests_in(manifest_list: str, io: FileIO) -> Sequence[ManifestFile]:
+    return tuple(read_manifest_list(io.new_input(manifest_list)))
+
+
 @lru_cache(maxsize=2 * _MANIFESTS_MAX)
 def _entries(manifest: ManifestFile, io: FileIO) -> Sequence[ManifestEntry]:
     """Read a manifest, which never changes. A commit lists the files several times."""
@@ -84,7 +90,7 @@ class Files:
 
     def __init__(self, table: Table) -> None:
         snapshot = table.current_snapshot()
-        manifests = [] if snapshot is None else snapshot.manifests(table.io)
+        manifests = [] if snapshot is None else _manifests_in(snapshot.manifest_list, table.io)
         self._metadata = table.metadata
         self.io = table.io
         fetched = overlapped(lambda one: _entries(one, table.io), manifests, table.location())
