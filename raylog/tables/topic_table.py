@@ -398,8 +398,13 @@ def _with_id(identifier: Identifier, topic_id: str) -> Identifier:
 def _create_namespace(catalog: "Catalog", levels: Identifier) -> None:
     """Create a namespace and its parents. Skip levels that exist or that only an administrator may create."""
     for end in range(1, len(levels) + 1):
-        with contextlib.suppress(NamespaceAlreadyExistsError, ForbiddenError):
+        try:
             catalog.create_namespace(levels[:end])
+        except (NamespaceAlreadyExistsError, ForbiddenError):
+            pass
+        except Exception:  # if two tables create it concurrently, a SQL catalog raises its database's error
+            if not catalog.namespace_exists(levels[:end]):
+                raise
 
 
 def table_name(topic: str) -> str:

@@ -12,7 +12,7 @@ from pyiceberg.exceptions import ForbiddenError, NoSuchNamespaceError
 from raylog.model.settings.topic_config import effective
 from raylog.tables.catalog import Namespace, _levels
 from raylog.tables.topic_tables import TopicTables
-from tests.harness.tables import OWNER, records
+from tests.harness.tables import OWNER, open_tables, records
 
 SIGN = "\x1f"
 
@@ -75,3 +75,18 @@ def test_an_existing_namespace_needs_no_permission_to_create_namespaces(real: An
         write(catalog, name)
     real.create_namespace((name.replace(".", SIGN),))
     assert write(catalog, name) == tuple(name.split("."))
+
+
+def test_a_table_is_created_although_another_writer_creates_its_namespace_concurrently(catalog, monkeypatch):
+    create, exists = catalog.create_namespace, catalog.namespace_exists
+
+    def second(levels):
+        create(levels)
+        with monkeypatch.context() as earlier:  # the catalog's own check came before the other writer's commit
+            earlier.setattr(catalog, "namespace_exists", lambda _: False)
+            create(levels)
+
+    monkeypatch.setattr(catalog, "create_namespace", second)
+    open_tables(catalog)
+    assert exists("shop")
+    assert catalog.table_exists("shop.orders")
