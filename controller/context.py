@@ -37,6 +37,8 @@ class Context:
     """Whether Raylog 0.1 started this deployment, so that some roles may still run that version."""
     writes_tables: bool = True
     """False in a cluster that never writes Iceberg tables, whose retention must not wait for them."""
+    overrules_policy: bool = True
+    """Whether the reserve for a lost zone overrules the operator's scaling policy. Only a simulation turns this off."""
     follow: str = ""
     """The primary's bucket, if this cluster is configured as a standby (``links.standby``)."""
     _parsed: tuple[dict[str, str], BrokerConfig] | None = field(default=None, init=False, repr=False)

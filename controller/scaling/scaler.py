@@ -220,7 +220,7 @@ class Scaler:
             return
         with_jobs = await self._autoscaler.nodes_with_jobs() if self._metadata.planned.given_back else frozenset()
         now_s, view = self._sample(with_jobs)
-        self._sizer = self._sizer or Sizer()
+        self._sizer = self._sizer or Sizer(overrules_policy=self._context.overrules_policy)
         proposed = None
         if self._policy is not None:
             cluster = self._sizer.observation(now_s, self._clock.wall_ms() / 1000, view, goals)

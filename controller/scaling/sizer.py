@@ -402,7 +402,8 @@ class SizePlan:
 
 
 class Sizer:
-    def __init__(self) -> None:
+    def __init__(self, *, overrules_policy: bool = True) -> None:
+        self._overrules_policy = overrules_policy
         self._default = DefaultPolicy()
         self._wanted = 0
         self._is_demand_known = False
@@ -423,7 +424,12 @@ class Sizer:
         need = need_of(view, goals)
         cluster = self._observation(now_s, view, need, goals)
         default = ceil(self._default.decide(cluster))
-        self._wanted = default if proposed is None else _within_limits(proposed, default, cluster)
+        if proposed is None:
+            self._wanted = default
+        elif self._overrules_policy:
+            self._wanted = _within_limits(max(proposed, _reserve(default, cluster)), cluster)
+        else:
+            self._wanted, need = _within_limits(proposed, cluster), replace(need, by_zone=dict.fromkeys(need.by_zone, 1))
         self._is_demand_known |= view.is_measured or self._wanted > len(serving)
         kept = self._minimums.update(now_s, view.nodes, goals.kept_s)
         verdict, node = self._next(view, need, goals) if kept is None else (Verdict.TAKES_BACK, kept)
@@ -501,15 +507,18 @@ class Sizer:
         return (Verdict.ALL_STAY if leaving is None else Verdict.SHRINKS), leaving
 
 
-def _within_limits(proposed: int, default: int, cluster: Observation) -> int:
-    """Apply the node limits, and the reserve for a lost zone, to the proposal of the operator's policy.
+def _within_limits(nodes: int, cluster: Observation) -> int:
+    return min(max(nodes, cluster.nodes_min, 1), cluster.nodes_max)
+
+
+def _reserve(default: int, cluster: Observation) -> int:
+    """Return the size below which the operator's policy is overruled, to keep the reserve for a lost zone.
 
     With several zones, ``needed`` is the size that has this reserve. The cluster grows to it as soon as the ``default``
     policy would. Until then, ``why_it_stays`` keeps the nodes that their zones need.
     """
     needed = cluster.needed if cluster.is_measured else max(cluster.needed, cluster.wanted)
-    reserve = min(needed, default) if len(cluster.nodes_by_zone) > 1 else 0
-    return min(max(proposed, reserve, cluster.nodes_min, 1), cluster.nodes_max)
+    return min(needed, default) if len(cluster.nodes_by_zone) > 1 else 0
 
 
 def _to_take_back(view: ClusterView, need: Need) -> NodeView | None:
