@@ -26,7 +26,10 @@ ExperimentName = Annotated[
 TraceFile = Annotated[
     Path | None,
     typer.Option(
-        "--trace", metavar="FILE", help="Take the load from this CSV or Parquet file, instead of from the experiment."
+        "--trace",
+        metavar="FILE",
+        help="Take the load from this CSV or Parquet file, instead of from the experiment. To select a period, add "
+        "--set trace.from=TIME and --set trace.to=TIME.",
     ),
 ]
 TraceUnit = Annotated[

@@ -49,6 +49,13 @@ def reject_clock_times(text: str, file: str) -> None:
             )
 
 
+def seconds_in(text: str) -> float | None:
+    """Convert a duration such as ``1h30min``. Return None for any other text."""
+    if not re.fullmatch(f"(?:{_DURATION_PART})+", text):
+        return None
+    return sum(float(number) * _SECONDS[unit] for number, unit in re.findall(_DURATION_PART, text))
+
+
 def _yaml_problem(error: Exception) -> str:
     if isinstance(error, yaml.MarkedYAMLError) and error.problem_mark is not None:
         return f"{error.problem or error.context} in line {error.problem_mark.line + 1}"
@@ -127,9 +134,8 @@ class Table:
         """Return a number of seconds, or a duration such as ``1h30min``."""
         if not isinstance(value := self._get(key, default), str):
             return self.number(key, default, above=above)
-        if not re.fullmatch(f"(?:{_DURATION_PART})+", value):
+        if (seconds := seconds_in(value)) is None:
             raise self.wrong(key, "a number of seconds, or a duration such as 90s, 15min, 1h30min or 2d")
-        seconds = sum(float(number) * _SECONDS[unit] for number, unit in re.findall(_DURATION_PART, value))
         if above and not seconds:
             raise self.wrong(key, "a duration above 0")
         return seconds
@@ -164,6 +170,12 @@ class Table:
                 if (time := datetime.fromisoformat(str(value))).year in _YEARS:
                     return round(time.replace(tzinfo=time.tzinfo or UTC).timestamp() * 1000)
         raise self.wrong(key, "a date and time such as 2026-03-02T06:00+01:00")
+
+    def time_text(self, key: str) -> str:
+        """Return a time or an offset as text, which YAML may have read as a date or a number."""
+        if isinstance(value := self._get(key, None), bool) or not isinstance(value, str | int | float | date):
+            raise self.wrong(key, "a time such as 2026-03-02 18:00, or an offset such as 3d")
+        return str(value).strip()
 
     def texts(self, key: str) -> tuple[str, ...]:
         value = self._get(key, ())

@@ -9,7 +9,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from raylog.lab.traces.layout import ONLY_TOPIC, Layout
+from raylog.lab.traces.keys import TextColumn
+from raylog.lab.traces.layout import ONLY_TOPIC, Layout, SeriesKey
 from raylog.lab.traces.numbers import NumberParser, missing_as_null
 from raylog.lab.traces.trace import SERIES_MAX, TIMES_MAX, TraceError, check_size
 
@@ -50,6 +51,8 @@ class Cells:
         self._times = _Distinct(TIMES_MAX, "different times")
         self._series = _Distinct(SERIES_MAX, "series")
         self._parts: list[tuple[NDArray[np.int32], ...]] = []
+        self._texts = {number: _Distinct(SERIES_MAX, "texts") for number in layout.texts}
+        self._text_ids: dict[int, list[NDArray[np.int32]]] = {number: [] for number in layout.texts}
         self.numbers = NumberParser(decimal)
 
     def add(self, columns: list[pa.Array]) -> None:
@@ -61,6 +64,7 @@ class Cells:
         if not len(rows):
             return
         times = self._times.ids_of(pc.binary_join_element_wise(*(_text(columns[n]) for n in layout.time), " "), rows)
+        self._add_texts(columns, rows)
         for _, group in groupby(layout.rates, key=lambda number: columns[number].type):
             numbers = list(group)
             own_rows = np.tile(rows, len(numbers))
@@ -78,10 +82,25 @@ class Cells:
         """Return the first row of each time."""
         return self._times.first_rows()
 
-    def series(self) -> dict[tuple[str, str], int | None]:
-        """Return the first row of each name and partition, or None for a heading."""
-        rows = self._series.first_rows()
-        return {key.rpartition(_JOINER)[::2]: None if self._layout.is_wide else row for key, row in rows.items()}
+    def series(self) -> list[SeriesKey]:
+        return [
+            SeriesKey(*key.rpartition(_JOINER)[::2], None if self._layout.is_wide else row)
+            for key, row in self._series.first_rows().items()
+        ]
+
+    def take_texts(self) -> list[TextColumn]:
+        ids, self._text_ids = self._text_ids, {}
+        return [
+            TextColumn(self._headings[number], list(texts.first_rows()), np.concatenate(ids[number]))
+            for number, texts in self._texts.items()
+        ]
+
+    def _add_texts(self, columns: list[pa.Array], rows: NDArray[np.int32]) -> None:
+        for number, texts in list(self._texts.items()):
+            try:
+                self._text_ids[number] += [texts.ids_of(_text(columns[number]), rows)] * len(self._layout.rates)
+            except TraceError:  # too many to name series
+                del self._texts[number], self._text_ids[number]
 
     def _with_unit(self, columns: list[pa.Array], number: int) -> pa.Array:
         if self._layout.unit is None:

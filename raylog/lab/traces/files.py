@@ -31,6 +31,8 @@ _OTHER_FORMATS: Final = {
 
 class Table(Protocol):
     headings: list[str]
+    full_labels: list[str]
+    """CloudWatch's row above the headings, or nothing."""
     rows: int
     """Includes blank rows."""
     has_decimal_points: bool
@@ -75,6 +77,7 @@ class _Header(NamedTuple):
     delimiter: str
     cells: list[str]
     fits_next_row: bool
+    full_labels: list[str]
 
 
 class _Csv:
@@ -90,6 +93,7 @@ class _Csv:
             lines = self._count_lines()
         self._header = _find_header(next(self._blocks(0), ""))
         self.headings = self._header.cells
+        self.full_labels = self._header.full_labels
         self.rows = lines - self._header.line
         self.has_decimal_points = self._header.delimiter == ","
 
@@ -166,10 +170,13 @@ def _find_header(text: str) -> _Header:
         reader = csv.reader(io.StringIO(text.lstrip("\ufeff")), delimiter=delimiter, skipinitialspace=True)
         lines = islice(reader, _TITLE_LINES_MAX)
         rows = ((reader.line_num, [cell.strip() for cell in cells]) for cells in lines if _has_content(cells))
+        full_labels: list[str] = []
         with suppress(csv.Error):
             for (line, cells), (_, below) in pairwise(rows):
+                if cells[0] == "Full label":
+                    full_labels = cells
                 if _is_header(cells, below):
-                    found.append(_Header(line, delimiter, cells, len(cells) == len(below)))
+                    found.append(_Header(line, delimiter, cells, len(cells) == len(below), full_labels))
                     break
     if not found:
         raise TraceError(
@@ -208,6 +215,7 @@ class _Parquet:
             if pa.types.is_nested(field.type) or pa.types.is_fixed_size_binary(field.type):
                 raise TraceError(f"the column {field.name!r} holds neither times, names nor numbers: remove it.")
         self._names: list[str] = schema.names
+        self.full_labels: list[str] = []
         self.headings = ["" if name.startswith("__index_level_") else name.strip() for name in self._names]
 
     def position(self, row: int) -> str:

@@ -14,6 +14,8 @@ from raylog.lab.traces.trace import DAYS_MAX, VALUES_MAX, TraceError, check_size
 _GAP_MS_MAX: Final = 2 * 3_600_000
 _GAP_STEPS_MAX: Final = 5
 """A gap that exceeds both is filled only on request."""
+_LOG_STEP_MS: Final = 10_000
+"""The shortest step for single requests. The simulation samples the load, and would miss bytes in shorter ones."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -42,8 +44,8 @@ def check_duration(samples: Samples) -> None:
     first_ms, last_ms = samples.ms.min(), samples.ms.max()
     if last_ms - first_ms > (DAYS_MAX * 24 + 1) * 3_600_000:  # a month may gain an hour when the clocks go back
         raise TraceError(
-            f"it lasts from {_text(first_ms)} to {_text(last_ms)}, and the limit is {DAYS_MAX} days: use a shorter "
-            "period."
+            f"it lasts from {_text(first_ms)} to {_text(last_ms)}, and the limit is {DAYS_MAX} days: select a period "
+            "with trace.from and trace.to."
         )
 
 
@@ -105,6 +107,52 @@ def step_ms_of(samples: Samples, series_count: int) -> int:
     ):
         return common
     return round(usual, -3) if usual > 5000 else usual
+
+
+def has_one_total_per_step(samples: Samples, step_ms: int) -> bool:
+    """Return whether totals come at regular times, so that each covers one step and a rare missing one is a gap."""
+    elapsed_ms = samples.ms - samples.ms.min()
+    are_distinct = samples.continues & (np.diff(samples.ms) > 0)
+    advances = np.diff((elapsed_ms + step_ms // 2) // step_ms)[are_distinct]
+    return bool(np.mean(advances == 1) >= (1 if (elapsed_ms % step_ms).any() else 0.9))
+
+
+def is_erratic(samples: Samples, step_ms: int) -> bool:
+    """Return whether the times resemble those of requests rather than of measurements."""
+    intervals = np.diff(samples.ms)[samples.continues]
+    return len(intervals) >= 20 and bool(np.mean(abs((intervals / step_ms + 0.5) % 1 - 0.5) <= 0.1) < 0.5)
+
+
+def log_step_ms(samples: Samples, step_ms: int) -> int:
+    """Return the step for totals at irregular times, which is the usual interval if they lie on its multiples."""
+    is_aligned = step_ms >= 1000 and not ((samples.ms - samples.ms.min()) % step_ms).any()
+    return step_ms if is_aligned and not repeated_share(samples) else max(_LOG_STEP_MS, round(step_ms, -3))
+
+
+def repeated_share(samples: Samples) -> float:
+    return float(np.mean(samples.continues & (np.diff(samples.ms) == 0)))
+
+
+def totals_on_grid(
+    samples: Samples, series_count: int, step_ms: int, gaps: str | None, notes: list[str]
+) -> NDArray[np.float64]:
+    """Return the rates by step and series for totals at irregular times. Every byte is counted once."""
+    elapsed_ms = samples.ms - samples.ms.min()
+    count = int(elapsed_ms.max() // step_ms) + 1
+    check_size(count * series_count, VALUES_MAX, f"values ({series_count:,} series at steps of {step_ms / 1000:g} s)")
+    edges_ms = np.arange(count + 1) * step_ms
+    totals = np.zeros((count, series_count))
+    bounds = [0, *np.bincount(samples.series, minlength=series_count).cumsum()]
+    for number, (begin, end) in enumerate(pairwise(bounds)):
+        ms, values = elapsed_ms[begin:end], samples.values[begin:end]
+        if gaps == "zero" or begin == end:
+            totals[:, number] = np.bincount(ms // step_ms, values, minlength=count)
+        else:
+            ends_ms = np.r_[ms, min(ms[-1] + step_ms, edges_ms[-1])]
+            totals[:, number] = np.diff(np.interp(edges_ms, ends_ms, np.r_[0, values.cumsum()])).clip(0)
+    how = "" if gaps == "zero" else " Each was spread until the next: to keep it in its step, set trace.gaps=zero."
+    notes.append(f"The totals have irregular times, and were added up in steps of {step_ms / 1000:g} s.{how}")
+    return totals * (1000 / step_ms)
 
 
 def on_grid(

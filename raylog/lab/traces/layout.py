@@ -1,16 +1,16 @@
 """Decides what a file's columns mean, and which topics its series belong to."""
 
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, NamedTuple
 
 import pyarrow as pa
 
 from raylog.lab.traces.numbers import MISSING
 from raylog.lab.traces.times import is_time_heading, looks_like_time
 from raylog.lab.traces.trace import SERIES_MAX, Series, TraceError, quoted
-from raylog.lab.traces.units import Unit, unit_in, unit_of, without_unit
+from raylog.lab.traces.units import PER_INTERVAL, Unit, unit_in, unit_of, without_unit
 
 ONLY_TOPIC: Final = "traffic"
 """The topic of a file that names none."""
@@ -23,9 +23,18 @@ _NOT_A_RATE: Final = r"|#|unnamed: \d+|index|row|id|partitions|(broker|node)(.?i
 _RATE: Final = (
     r"(?:[\W_]|value|rate|throughput|traffic|produced?|consumed?|write|read|ingress|egress|in|out|total|avg|mean)*"
 )
-_TOTAL: Final = r"(grand )?total|sum|all topics"
-_LABEL: Final = re.compile(r"""\b(topic|partition)\s*(?:=|: )\s*["']?([\w.-]+)""")
+_SOURCE: Final = r"(broker|node)(.?id)?"
+_LABEL: Final = re.compile(r"""\b(?:kafka_)?(topic|partition)\s*[=:]\s*["']?(?!N/A)([\w.-]+)""")
 _BRACKETS: Final = re.compile(r"(.*)[(\[]([^(\[]*)[)\]]")
+
+
+class SeriesKey(NamedTuple):
+    """A series as the file names it."""
+
+    name: str
+    partition: str
+    row: int | None
+    """Its first row, or None for a heading."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -38,15 +47,22 @@ class Layout:
     partition: int | None
     unit: int | None
     rates: list[int]
+    texts: list[int]
+    """Further columns that may tell series apart."""
+    query_unit: Unit | None
+    """The unit that a column with the query implies."""
     is_wide: bool
     """Whether each rate's heading names a series."""
-    ignores_columns: bool
+    unused: list[int]
     lists_topics: bool
     """Whether a row shows that its topic existed, even without a rate. Charts pad their series with empty values."""
 
 
-def layout_of(headings: list[str], columns: list[pa.Array], chosen: str | None, notes: list[str]) -> Layout:
-    """Assign the columns by their headings and first cells. ``chosen`` is ``trace.column``. Raises TraceError."""
+def layout_of(headings: list[str], columns: list[pa.Array], chosen: str | list[int] | None, notes: list[str]) -> Layout:
+    """Assign the columns by their headings and first cells. Raises TraceError.
+
+    ``chosen`` is ``trace.column``, or the columns that are known to hold one series each.
+    """
     cells = [
         [str(cell) for cell in column[:_SAMPLE_ROWS].to_pylist() if str(cell).lower() not in MISSING]
         for column in columns
@@ -63,30 +79,42 @@ def layout_of(headings: list[str], columns: list[pa.Array], chosen: str | None, 
     partition = next(iter(named(_PARTITION)), None)
     others = {*texts, partition, *named(_TOPIC), *named(_NOT_A_RATE)}
     rates = [number for number in left if number not in others and not is_time_heading(headings[number])]
-    topic = next(iter(named(_TOPIC) or [number for number in named(_SERIES) if number in texts]), None)
+    queries = [number for number in named("query") if number in texts]
+    tagged = [number for number in texts if any("topic" in labels_in(cell) for cell in cells[number])]
+    tagged.sort(key=queries.__contains__)
+    topic = next(iter(named(_TOPIC) or tagged or [number for number in named(_SERIES) if number in texts]), None)
     if topic is None and len(texts) == len(rates) == 1 and len(cells[texts[0]]) == len(cells[time[0]]):
         topic = texts[0]
         notes.append(f"The column {quoted(headings[topic])} was read as the topic.")
-    if chosen is not None and not (rates := named(re.escape(chosen))):
+    if isinstance(chosen, list):
+        rates, topic, partition = chosen, None, None
+    elif chosen is not None and not (rates := named(re.escape(chosen))):
         raise TraceError(f"it has no column {quoted(chosen)}: set trace.column to one of {quoted(*headings)}.")
     if not rates:
         raise TraceError(f"none of the columns {quoted(*headings)} has rates: add one such as bytes_per_s.")
     is_wide = topic is None and partition is None and not _are_measures([headings[number] for number in rates])
+    is_wide |= isinstance(chosen, list) and len(headings) > 2
     if not is_wide:
         rates = [_rate_column(headings, rates)]
-    used = {*rates, topic, partition}
-    if ignored := [headings[number] for number in left if number not in used]:
-        notes.append(f"These columns were ignored: {quoted(*ignored)}.")
+    unused = [number for number in left if number not in {*rates, topic, partition}]
     return Layout(
         time=time,
         topic=topic,
         partition=partition,
         unit=unit,
         rates=rates,
+        texts=[number for number in unused if number in texts or number in named(_SOURCE)],
+        query_unit=_query_unit(cells[queries[0]][0]) if queries else None,
         is_wide=is_wide,
-        ignores_columns=bool(ignored),
+        unused=unused,
         lists_topics=bool(named(_TOPIC)),
     )
+
+
+def _query_unit(query: str) -> Unit | None:
+    """Find the unit in one of Datadog's queries, such as ``sum:kafka.messages_in{*}.as_count()``."""
+    unit = unit_in(query.partition("{")[0].rpartition(":")[2])
+    return (unit or Unit(1, "bytes"))._replace(period_s=PER_INTERVAL) if ".as_count()" in query else unit
 
 
 def _is(pattern: str, heading: str) -> bool:
@@ -150,32 +178,23 @@ def is_counter(name: str) -> bool:
     return _is(r"[\w:]+(_total|persec_count|_offset)", name.partition("{")[0])
 
 
-def series_of(rows: Mapping[tuple[str, str], int | None], is_literal: bool, notes: list[str]) -> list[Series | None]:
-    """Return the series for each name and partition in ``rows``, or None for a total of the other series.
+def labels_in(name: str) -> dict[str, str]:
+    """Return the topic and partition in a name such as ``{topic="a"}`` or ``host:b,topic:a``."""
+    return dict(_LABEL.findall(name))
 
-    ``is_literal`` says that the names come from a column of topics. Raises TraceError.
-    """
-    labels = {name: dict(_LABEL.findall(name)) for name, _ in rows}
+
+def series_of(keys: Sequence[SeriesKey], totals: Collection[int], notes: list[str]) -> list[Series | None]:
+    """Return the series for each key, or None if its index is in ``totals``. Raises TraceError."""
+    labels = {key.name: labels_in(key.name) for at, key in enumerate(keys) if at not in totals}
     metrics = {name.partition("{")[0] for name, own in labels.items() if "topic" in own and "{" in name}
     if len(metrics) > 1:
         raise TraceError(f"it mixes the metrics {quoted(*sorted(metrics))}: export only the produced traffic.")
-    totals = {
-        name
-        for name, own in labels.items()
-        if "topic" not in own
-        and (name.partition("{")[0] in metrics or (metrics and name == "Value") or _is(_TOTAL, _bare(name)))
-        and not (is_literal and name.islower())
-    }
-    if len(totals) == len(labels):
-        totals.clear()
-    if totals:
-        notes.append(f"These series were ignored as totals of the others: {quoted(*sorted(totals))}.")
-    names = {name: own.get("topic") or _bare(name) for name, own in labels.items() if name not in totals}
+    names = {name: own.get("topic") or bare_name(name) for name, own in labels.items()}
     topics = _valid_topics(sorted(set(names.values())), notes)
     found: list[Series | None] = []
     is_whole: dict[str, bool] = {}
-    for (name, partition), row in rows.items():
-        if name in totals:
+    for at, (name, partition, row) in enumerate(keys):
+        if at in totals:
             found.append(None)
             continue
         if not name:
@@ -189,7 +208,7 @@ def series_of(rows: Mapping[tuple[str, str], int | None], is_literal: bool, note
     return found
 
 
-def _bare(name: str) -> str:
+def bare_name(name: str) -> str:
     return found[1].strip() if (found := _BRACKETS.fullmatch(name)) and unit_of(found[2]) else name
 
 

@@ -3,18 +3,21 @@
 from copy import copy
 from itertools import chain
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from raylog.lab.traces import grid
+from raylog.lab.traces import cloudwatch, grid
 from raylog.lab.traces.cells import Cells
 from raylog.lab.traces.files import Table, open_table
 from raylog.lab.traces.grid import Samples
-from raylog.lab.traces.layout import Layout, is_counter, layout_of, series_of, series_unit
+from raylog.lab.traces.keys import split_series
+from raylog.lab.traces.layout import Layout, SeriesKey, is_counter, layout_of, series_of, series_unit
+from raylog.lab.traces.period import Period, period_of
 from raylog.lab.traces.times import Times, parse_times
+from raylog.lab.traces.totals import totals_in
 from raylog.lab.traces.trace import VALUES_MAX, Series, Trace, TraceError, TraceOptions, check_size, quoted
 from raylog.lab.traces.units import PER_INTERVAL, Unit, unit_in, unit_of
 from raylog.model.errors import InvalidError
@@ -44,11 +47,22 @@ def read_trace(path: Path | str, options: TraceOptions | None = None) -> Trace:
         pa.default_memory_pool().release_unused()
 
 
+class _Kind(NamedTuple):
+    """The evidence on whether the values are rates, totals or counters."""
+
+    units: set[Unit]
+    may_be_counters: bool
+    has_counter_names: bool
+    has_amount_heading: bool
+    """Whether the heading is one such as ``bytes``."""
+
+
 class _Reader:
     def __init__(self, table: Table, options: TraceOptions) -> None:
         self._table = table
         self._options = options
         self._notes: list[str] = []
+        self._metrics = cloudwatch.columns_of(table.headings, table.full_labels, options.column, self._notes)
         self._unit = None if options.unit is None else unit_of(options.unit.replace("_", " "))
         if options.unit is not None and not (self._unit and self._unit.measure):
             raise TraceError(
@@ -60,46 +74,99 @@ class _Reader:
         options, notes, headings = self._options, self._notes, self._table.headings
         layout, cells = self._load()
         samples, times = self._samples(cells, headings[layout.time[-1]])
-        series = series_of(cells.series(), layout.lists_topics, notes)
-        names = [name for name, _ in cells.series()]
+        period = period_of(times, headings[layout.time[-1]], options)
+        keys = self._keys(samples, cells, layout)
         heading = "" if layout.is_wide else headings[layout.rates[0]]
-        stated = self._unit or unit_in(heading)
-        units = self._convert(
-            samples, cells, [stated or (None if layout.lists_topics else series_unit(name)) for name in names]
-        )
+        units = self._convert(samples, cells, self._default_units(layout, heading, keys))
 
         samples.keep(np.lexsort((samples.ms, samples.series)))
-        step_ms = grid.step_ms_of(samples, len(names))
-        blanks = copy(samples)
-        blanks.keep(np.isnan(samples.values))
-        samples.keep(~np.isnan(samples.values))
-        if not samples.values.any():
-            raise TraceError("all its rates are zero or empty: use a period with traffic.")
-        grid.merge_duplicates(samples, options.duplicates, times.lacks_seconds and not layout.ignores_columns, notes)
-        self._to_rates(samples, units, step_ms, is_counter(heading) or all(map(is_counter, names)))
-        rates = grid.on_grid(samples, blanks if layout.lists_topics else None, names, step_ms, options.gaps, notes)
-        distinct, rates = _by_series(series, rates)
+        # A short period of rates may keep rising too.
+        may_be_counters = period is None or grid.looks_cumulative(_without_blanks(samples))
+        if period is not None:
+            keys = _select(samples, keys, period, may_be_counters or options.values == "counters")
+        grid.check_duration(samples)
+        names = [key.name for key in keys]
+        kind = _Kind(units, may_be_counters, is_counter(heading) or all(map(is_counter, names)), bool(unit_in(heading)))
+        start_ms, step_ms, rates = self._rates(samples, names, kind, layout, times.lacks_seconds)
+        if period is not None and options.to is not None:
+            rates = rates[: max(1, -((start_ms - period.to_ms) // step_ms))]
+        totals = totals_in(names, rates, layout.lists_topics, options.totals, notes)
+        distinct, rates = _by_series(series_of(keys, totals, notes), rates)
         return Trace(
-            start_ms=int(samples.ms.min()),
+            start_ms=start_ms,
             step_s=step_ms / 1000,
             series=distinct,
             rates=rates,
             record_bytes=options.record_bytes,
             notes=tuple(dict.fromkeys(notes)),
+            zone=times.zone,
         )
 
     def _load(self) -> tuple[Layout, Cells]:
-        table = self._table
+        table, headings = self._table, list(self._table.headings)
         if not table.rows:
             raise TraceError("it has no rows: export a period with traffic.")
         batches = table.batches()
         first = next(batches)
-        layout = layout_of(table.headings, first, self._options.column, self._notes)
+        layout = layout_of(headings, first, [one.number for one in self._metrics] or self._options.column, self._notes)
+        if len(headings) > 2:
+            for column, name in zip(self._metrics, cloudwatch.names_of(self._metrics), strict=True):
+                headings[column.number] = name
         check_size(table.rows * len(layout.rates), VALUES_MAX, "values")
-        cells = Cells(table.headings, layout, self._options.decimal)
+        cells = Cells(headings, layout, self._options.decimal)
         for columns in chain([first], batches):
             cells.add(columns)
         return layout, cells
+
+    def _keys(self, samples: Samples, cells: Cells, layout: Layout) -> list[SeriesKey]:
+        keys, used = cells.series(), []
+        if self._options.duplicates is None:
+            keys, used = split_series(samples, keys, cells.take_texts(), layout.lists_topics, self._notes)
+        series_of(keys, {at for at, key in enumerate(keys) if not key.name}, [])  # a wrong name explains later errors
+        if ignored := [heading for at in layout.unused if (heading := self._table.headings[at]) not in used]:
+            self._notes.append(f"These columns were ignored: {quoted(*ignored)}.")
+        return keys
+
+    def _default_units(self, layout: Layout, heading: str, keys: list[SeriesKey]) -> list[Unit | None]:
+        """Return each series' unit, for cells without one."""
+        stated = self._unit or unit_in(heading) or layout.query_unit
+        units = [stated or (None if layout.lists_topics else series_unit(key.name)) for key in keys]
+        for at, column in enumerate(self._metrics):
+            units[at] = column.unit(self._unit) or units[at]
+        return units
+
+    def _rates(
+        self, samples: Samples, names: list[str], kind: _Kind, layout: Layout, lacks_seconds: bool
+    ) -> tuple[int, int, NDArray[np.float64]]:
+        """Return the start, the step, and the rates by step and series."""
+        notes, gaps, duplicates = self._notes, self._options.gaps, self._options.duplicates
+        step_ms = grid.step_ms_of(samples, len(names))
+        are_totals = {unit.period_s for unit in kind.units} == {PER_INTERVAL} and self._options.values != "counters"
+        is_log = are_totals and not grid.has_one_total_per_step(samples, step_ms)
+        if are_totals and not is_log and grid.repeated_share(samples) > 0.1:
+            if duplicates is None:
+                raise TraceError(
+                    "it has several totals for one time: add --set trace.duplicates=sum, or trace.duplicates=mean if "
+                    "they are copies."
+                )
+            is_log = duplicates == "sum"
+        blanks = copy(samples)
+        blanks.keep(np.isnan(samples.values))
+        samples.keep(~np.isnan(samples.values))
+        if not samples.values.any():
+            raise TraceError("all its rates are zero or empty: use a period with traffic.")
+        if is_log:
+            step_ms, duplicates = grid.log_step_ms(samples, step_ms), duplicates or "sum"
+        grid.merge_duplicates(samples, duplicates, lacks_seconds and not layout.unused, notes)
+        if is_log:
+            rates = grid.totals_on_grid(samples, len(names), step_ms, gaps, notes)
+            _check_plausible(rates.max(), None)
+        else:
+            self._to_rates(samples, kind, step_ms)
+            if gaps is None and any(column.is_total for column in self._metrics):
+                gaps = "zero"  # CloudWatch has no sum for a period without traffic
+            rates = grid.on_grid(samples, blanks if layout.lists_topics else None, names, step_ms, gaps, notes)
+        return int(samples.ms.min()), step_ms, rates
 
     def _samples(self, cells: Cells, time_heading: str) -> tuple[Samples, Times]:
         time_ids, series_ids, rows = cells.take_ids()
@@ -112,7 +179,6 @@ class _Reader:
                 f"a rate cannot be {values[at]:g}: correct it, or leave it empty for a gap.", int(rows[at])
             )
         samples = Samples(series=series_ids, ms=times.ms[time_ids], values=values, rows=rows)
-        grid.check_duration(samples)
         if (times.ms != times.later_ms).any():
             _resolve_repeated_hour(samples, times.later_ms[time_ids])
             self._notes.append("The clocks went back, so the order of the rows decided the times of the repeated hour.")
@@ -159,10 +225,10 @@ class _Reader:
         self._notes.append(f"Each record was counted as {size:,} bytes.")
         return unit.factor * size
 
-    def _to_rates(self, samples: Samples, units: set[Unit], step_ms: int, has_counter_names: bool) -> None:
-        periods = {unit.period_s for unit in units}
+    def _to_rates(self, samples: Samples, evidence: _Kind, step_ms: int) -> None:
+        periods, has_counter_names = {unit.period_s for unit in evidence.units}, evidence.has_counter_names
         kind = self._options.values
-        if kind is None and grid.looks_cumulative(samples):
+        if kind is None and evidence.may_be_counters and grid.looks_cumulative(samples):
             if has_counter_names:
                 kind = "counters"
             elif None in periods:
@@ -186,12 +252,32 @@ class _Reader:
                 raise TraceError("it mixes rates with totals per interval: keep one kind.")
             samples.values *= 1000 / step_ms
         elif None in periods:
+            if kind is None and evidence.has_amount_heading and grid.is_erratic(samples, step_ms):
+                raise TraceError(
+                    "its times are irregular and its unit has no period, so the values may be totals or rates: set "
+                    "trace.unit to one such as B/interval or B/s."
+                )
             self._notes.append("The values were read as rates per second: for totals, use a unit such as B/interval.")
-        if (peak := samples.values.max()) > _BYTES_PER_S_MAX:
-            raise TraceError(
-                f"a rate of {peak / 1e12:,.1f} TB/s is implausible: check trace.unit and trace.values.",
-                int(samples.rows[samples.values.argmax()]),
-            )
+        _check_plausible(samples.values.max(), int(samples.rows[samples.values.argmax()]))
+
+
+def _check_plausible(peak: float, row: int | None) -> None:
+    if peak > _BYTES_PER_S_MAX:
+        raise TraceError(f"a rate of {peak / 1e12:,.1f} TB/s is implausible: check trace.unit and trace.values.", row)
+
+
+def _without_blanks(samples: Samples) -> Samples:
+    samples = copy(samples)
+    samples.keep(~np.isnan(samples.values))
+    return samples
+
+
+def _select(samples: Samples, keys: list[SeriesKey], period: Period, are_counters: bool) -> list[SeriesKey]:
+    """Keep the period's samples, and return the keys of their series. A counter's last rate needs the closing value."""
+    samples.keep((samples.ms >= period.from_ms) & (samples.ms < period.to_ms + are_counters))
+    present, ids = np.unique(samples.series, return_inverse=True)
+    samples.series = ids.astype(np.int32)
+    return [keys[at] for at in present]
 
 
 def _resolve_repeated_hour(samples: Samples, later_ms: NDArray[np.int64]) -> None:

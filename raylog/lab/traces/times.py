@@ -41,7 +41,11 @@ class Times(NamedTuple):
     """Unix times."""
     later_ms: NDArray[np.int64]
     """The second meaning of a local time that repeats when the clocks go back. Otherwise the same as ``ms``."""
+    zone: tzinfo
+    """The zone that was named, or else that of the first time."""
     lacks_seconds: bool = False
+    dates: str | None = None
+    """The order of day and month."""
 
 
 def is_time_heading(heading: str) -> bool:
@@ -69,8 +73,9 @@ def parse_times(rows: Mapping[str, int], heading: str, options: TraceOptions, no
         )
     first = next(iter(rows))
     if _COMPACT.fullmatch(first) or not (_NUMBER.fullmatch(first) or _GROUPED.fullmatch(first)):
-        times = _localise(_parse_all(rows, options.dates, notes), rows, zone, notes)
-        return times._replace(lacks_seconds=(clock := _CLOCK.search(first)) is not None and clock[3] is None)
+        order, parsed = _parse_all(rows, options.dates, notes)
+        lacks_seconds = (clock := _CLOCK.search(first)) is not None and clock[3] is None
+        return _localise(parsed, rows, zone, notes)._replace(lacks_seconds=lacks_seconds, dates=order)
     numbers = np.array([_number(text, row) for text, row in rows.items()])
     unit_s = _SECONDS.get(remark.lower()[:3])
     if unit_s is None and 30_000 < numbers.min() <= numbers.max() < min(70_000, numbers.min() + 366):
@@ -84,7 +89,7 @@ def parse_times(rows: Mapping[str, int], heading: str, options: TraceOptions, no
     if seconds.max() > _UNIX_S_MAX:
         raise _not_a_time(*list(rows.items())[seconds.argmax()])
     ms = np.rint(seconds * 1000).astype(np.int64)
-    return Times(ms, ms)
+    return Times(ms, ms, zone or UTC)
 
 
 def _number(text: str, row: int) -> float:
@@ -109,7 +114,7 @@ def _not_a_time(text: str, row: int) -> TraceError:
     )
 
 
-def _parse_all(rows: Mapping[str, int], order: str | None, notes: list[str]) -> list[datetime]:
+def _parse_all(rows: Mapping[str, int], order: str | None, notes: list[str]) -> tuple[str, list[datetime]]:
     """Parse dates in the given order of day and month, or else in the one that gives the shortest valid trace."""
     if order is not None:
         orders = [order]
@@ -140,7 +145,7 @@ def _parse_all(rows: Mapping[str, int], order: str | None, notes: list[str]) -> 
     ]
     if times[0].date() == _EPOCH.date():
         notes.append("The times have no dates, and were read as times of one day.")
-    return times
+    return best, times
 
 
 def _parse(text: str, is_day_first: bool) -> datetime:
@@ -202,4 +207,4 @@ def _localise(times: list[datetime], rows: Mapping[str, int], zone: tzinfo | Non
     if (skipped := later < earlier).any():
         text, row = list(rows.items())[skipped.argmax()]
         raise TraceError(f"the clocks in {zone} skipped {quoted(text)}: set trace.time_zone to the file's zone.", row)
-    return Times(earlier, later)
+    return Times(earlier, later, zone or times[0].tzinfo or UTC)

@@ -1,6 +1,7 @@
 """A traffic trace, the options for reading one, and the limits on its size."""
 
 from dataclasses import dataclass
+from datetime import UTC, tzinfo
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from raylog.model.errors import InvalidError
@@ -24,6 +25,7 @@ _CHOICES: Final = {
     "values": ("rates", "counters"),
     "gaps": ("interpolate", "zero"),
     "duplicates": ("sum", "mean"),
+    "totals": ("ignore", "keep"),
 }
 
 
@@ -45,6 +47,10 @@ class TraceOptions:
     values: str | None = None
     gaps: str | None = None
     duplicates: str | None = None
+    totals: str | None = None
+    from_: str | None = None
+    """The key ``from``. Like ``to``, a time as in the file, or an offset from its first row such as ``3d``."""
+    to: str | None = None
 
     def __post_init__(self) -> None:
         for name, choices in _CHOICES.items():
@@ -76,6 +82,8 @@ class Trace:
     """The mean size of a record, if it is known."""
     notes: tuple[str, ...] = ()
     """Sentences on what the reader has assumed or repaired."""
+    zone: tzinfo = UTC
+    """The zone in which the file gives its times."""
 
     @property
     def seconds(self) -> float:

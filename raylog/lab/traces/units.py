@@ -41,7 +41,8 @@ class Unit(NamedTuple):
     def __str__(self) -> str:
         amount = self.measure if self.factor == 1 else f"units of {self.factor:,.15g} {self.measure}"
         periods = {PER_INTERVAL: "interval", 60: "minute", 3600: "hour", 86_400: "day"}
-        return f"{amount} per {periods.get(1 if self.period_s is None else self.period_s, 'second')}"
+        period = "second" if self.period_s in (None, 1) else periods.get(self.period_s or 0, f"{self.period_s} s")
+        return f"{amount} per {period}"
 
 
 def unit_of(text: str) -> Unit | None:

@@ -267,5 +267,7 @@ def test_the_command_and_the_report_state_assumptions(tmp_path, capfd):
     trace, report = tmp_path / "bare.csv", tmp_path / "report.html"
     trace.write_text("seconds,a\n0,2000\n10,1000")
     assert run(["lab", "simulate", f"--trace={trace}", f"--report={report}"]) == 0
-    assert "were read as bytes" in capfd.readouterr().err
-    assert "were read as bytes" in report.read_text()
+    printed = capfd.readouterr().err
+    assert printed.startswith("The trace covers 20 s, in steps of 10 s.\nIt has 1 topic: a (1,500 B/s).\n")
+    assert printed.index("its peak 2,000 B/s") < printed.index("were read as bytes") < printed.index("Simulating")
+    assert report.read_text().index("The trace covers 20 s") < report.read_text().index("were read as bytes")
