@@ -173,7 +173,7 @@ def _find_header(text: str) -> _Header:
         full_labels: list[str] = []
         with suppress(csv.Error):
             for (line, cells), (_, below) in pairwise(rows):
-                if cells[0] == "Full label":
+                if "Full label" in cells:
                     full_labels = cells
                 if _is_header(cells, below):
                     found.append(_Header(line, delimiter, cells, len(cells) == len(below), full_labels))

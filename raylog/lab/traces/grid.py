@@ -140,7 +140,7 @@ def totals_on_grid(
     elapsed_ms = samples.ms - samples.ms.min()
     count = int(elapsed_ms.max() // step_ms) + 1
     check_size(count * series_count, VALUES_MAX, f"values ({series_count:,} series at steps of {step_ms / 1000:g} s)")
-    edges_ms = np.arange(count + 1) * step_ms
+    edges_ms: NDArray[np.int64] = np.arange(count + 1) * step_ms
     totals = np.zeros((count, series_count))
     bounds = [0, *np.bincount(samples.series, minlength=series_count).cumsum()]
     for number, (begin, end) in enumerate(pairwise(bounds)):

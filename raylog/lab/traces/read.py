@@ -119,7 +119,8 @@ class _Reader:
         return layout, cells
 
     def _keys(self, samples: Samples, cells: Cells, layout: Layout) -> list[SeriesKey]:
-        keys, used = cells.series(), []
+        keys = cells.series()
+        used: list[str] = []
         if self._options.duplicates is None:
             keys, used = split_series(samples, keys, cells.take_texts(), layout.lists_topics, self._notes)
         series_of(keys, {at for at, key in enumerate(keys) if not key.name}, [])  # a wrong name explains later errors

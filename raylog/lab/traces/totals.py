@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Iterator, Sequence
-from typing import Final
+from typing import Final, TypeAlias
 
 import numpy as np
 from numpy.typing import NDArray
@@ -22,7 +22,7 @@ _STEPS_MAX: Final = 2000
 _CANDIDATES_MAX: Final = 20
 _FITTED_SERIES_MAX: Final = 100
 
-Rates = NDArray[np.float64]
+Rates: TypeAlias = NDArray[np.float64]
 
 
 def totals_in(names: Sequence[str], rates: Rates, is_literal: bool, how: str | None, notes: list[str]) -> set[int]:

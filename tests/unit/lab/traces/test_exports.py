@@ -73,7 +73,9 @@ def grafana(series):
     ],
 )
 def test_cloudwatch(read, columns, expected):
-    assert means(read(cloudwatch(*columns, minutes=5), record_bytes=10)) == pytest.approx(expected)
+    rows = cloudwatch(*columns, minutes=5)
+    assert means(read(rows, record_bytes=10)) == pytest.approx(expected)
+    assert means(read([row[::-1] for row in rows], record_bytes=10)) == pytest.approx(expected)
 
 
 @pytest.mark.parametrize(
