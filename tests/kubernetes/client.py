@@ -15,12 +15,13 @@ from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 PARTITIONS = 6
+ZONES = ("zone-a", "zone-b")
 ACKNOWLEDGED = Path("acknowledged.json")
 
 
-def create_topic(settings, topic, config=None):
+def create_topic(settings, topic):
     admin = AdminClient(settings)
-    admin.create_topics([NewTopic(topic, PARTITIONS, config=config or {})], request_timeout=120)[topic].result()
+    admin.create_topics([NewTopic(topic, PARTITIONS)], request_timeout=120)[topic].result()
 
 
 def write(settings):
@@ -69,14 +70,16 @@ def audit(settings):
 
 
 def load(settings):
-    # Records that go through the bucket are no load for a leader, so they would not make the cluster grow.
-    create_topic(settings, "load", {"raylog.produce.path": "leader"})
-    producer = Producer(settings | {"linger.ms": 100})
+    """Records from another zone go through the bucket, and are no load for a leader. With a producer in each zone, the
+    leaders receive half of the bytes wherever the partitions are: 2.3 MiB/s."""
+    create_topic(settings, "load")
+    producers = [Producer(settings | {"linger.ms": 100, "client.id": f"load,zone={zone}"}) for zone in ZONES]
     due_s = time.monotonic()
     while not Path("calm").exists():
-        for partition in range(PARTITIONS):
-            producer.produce("load", bytes(200_000), partition=partition)
-        producer.poll(0)
+        for producer in producers:
+            for partition in range(PARTITIONS):
+                producer.produce("load", bytes(100_000), partition=partition)
+            producer.poll(0)
         due_s += 0.25
         time.sleep(max(0.0, due_s - time.monotonic()))
     return True

@@ -14,8 +14,8 @@ brokers:
   maxPerZone: 2
   resources:
     requests: {cpu: 300m, memory: 1Gi}
-# A light load is enough to scale this cluster, and its end is noticed soon.
+# A leader is planned for 0.43 MiB/s, so client.py's light load needs all four brokers. Its end is noticed soon.
 config:
   limits:
-    balance: {leader_bytes_max: 2097152}
+    balance: {leader_bytes_max: 1048576}
     scaling: {up_s: 10, down_s: 30}
