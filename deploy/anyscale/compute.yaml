@@ -4,6 +4,9 @@
 # subnets need a gateway endpoint for S3 (docs/guides/bucket.md).
 zones: [us-east-1a, us-east-1b, us-east-1c]
 enable_cross_zone_scaling: true
+# Anyscale removes a node this long after Raylog has drained it: https://docs.anyscale.com/configuration/compute/advanced
+flags:
+  idle_termination_seconds: 60
 # Makes Anyscale spread the nodes evenly: https://docs.anyscale.com/platform/services/multi-az-guide
 advanced_instance_config:
   TagSpecifications:

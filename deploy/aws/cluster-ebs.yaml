@@ -13,7 +13,8 @@
 # to the nodes.
 cluster_name: raylog
 max_workers: 11
-idle_timeout_minutes: 15
+idle_timeout_minutes: 1
+upscaling_speed: 1000
 
 # Raylog has its own node provider, because Ray's `aws` provider opens SSH to the internet. `vpc` stands for the VPC's
 # address ranges. To run `ray up` from outside the VPC, add your address for port 22, such as {CidrIp: 203.0.113.7/32}.

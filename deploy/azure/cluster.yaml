@@ -23,7 +23,8 @@
 # to the nodes.
 cluster_name: raylog
 max_workers: 11
-idle_timeout_minutes: 15
+idle_timeout_minutes: 1
+upscaling_speed: 1000
 
 provider:
   type: azure

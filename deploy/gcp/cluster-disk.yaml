@@ -15,7 +15,8 @@
 # to the nodes.
 cluster_name: raylog
 max_workers: 11
-idle_timeout_minutes: 15
+idle_timeout_minutes: 1
+upscaling_speed: 1000
 
 # Raylog has its own node provider, because Ray's `gcp` provider supports only one zone.
 provider:

@@ -6,6 +6,7 @@ import shlex
 import pytest
 
 from raylog.actors.this_node import zone_of
+from raylog.lab.experiment import Cloud
 from raylog.model.config import ClusterConfig
 from raylog.version import RELEASE
 from tests.deploy import commands
@@ -68,6 +69,10 @@ def test_there_are_brokers_for_three_zones(api, job):
     compute = api.get_compute_config(job.compute_config_id).config
     assert compute.flags["allow-cross-zone-autoscaling"]
     assert sum(group.min_workers for group in compute.worker_node_types) >= len(set(compute.allowed_azs)) == 3
+
+
+def test_a_drained_node_leaves_as_soon_as_the_lab_assumes(api, job):
+    assert api.get_compute_config(job.compute_config_id).config.flags["idle_termination_seconds"] == Cloud().idle_s
 
 
 def test_anyscales_label_gives_the_zone_unless_the_user_chose_one():

@@ -27,7 +27,8 @@ spec:
   autoscalerOptions:
     version: v2
     upscalingMode: Default
-    idleTimeoutSeconds: 900
+    # Ray removes a pod this long after Raylog has drained it. It keeps any pod in which Raylog's processes run.
+    idleTimeoutSeconds: 60
     securityContext: &unprivileged
       allowPrivilegeEscalation: false
       capabilities:

@@ -11,7 +11,7 @@ enableInTreeAutoscaling: true
 autoscalerOptions:
   version: v2
   upscalingMode: Default
-  idleTimeoutSeconds: 900
+  idleTimeoutSeconds: 60
   securityContext: {{ include "raylog.unprivileged" . }}
   volumeMounts:
     - {name: kubernetes, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
