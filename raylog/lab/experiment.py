@@ -62,8 +62,10 @@ class Cloud:
     file_system: str = ""
     relay: bool = False
     boot_s: tuple[float, float] = (60, 180)
-    idle_s: float = 900
+    idle_s: float = 60
     """How long Ray keeps a drained node."""
+    upscaling_speed: float | None = None
+    """Ray's setting of this name, or None if launches are not limited."""
     spot_losses_per_node_hour: float = 0.0
     spot_notice_s: float = 120
 
@@ -75,6 +77,7 @@ class Assumptions:
     cpu_factor: float = 1.0
     noise: float = 0.03
     keeps_backlog: bool = True
+    overrules_policy: bool = True
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

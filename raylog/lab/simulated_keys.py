@@ -107,6 +107,7 @@ def cloud(table: Table, *, is_full_size: bool) -> Cloud:
         relay=table.flag("relay"),
         boot_s=_boot_s(table, usual.boot_s),
         idle_s=table.duration_s("idle_timeout", usual.idle_s),
+        upscaling_speed=table.number("upscaling_speed") if table.has("upscaling_speed") else usual.upscaling_speed,
         spot_losses_per_node_hour=spot.fraction("losses_per_hour", 0),
         spot_notice_s=spot.duration_s("notice", usual.spot_notice_s),
     )
@@ -135,6 +136,7 @@ def assumptions(table: Table, *, is_full_size: bool) -> Assumptions:
         cpu_factor=table.number("cpu_factor", TLS_ALLOWANCE if is_full_size else 1, above=True),
         noise=table.fraction("noise", Assumptions().noise),
         keeps_backlog=table.choice("backlog", ("keep", "drop"), "keep") == "keep",
+        overrules_policy=table.flag("overrule_policy") if table.has("overrule_policy") else True,
     )
     if not _CPU_FACTORS[0] <= made.cpu_factor <= _CPU_FACTORS[1]:
         raise table.wrong("cpu_factor", f"a number from {_CPU_FACTORS[0]} to {_CPU_FACTORS[1]}")

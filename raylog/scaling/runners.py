@@ -54,6 +54,8 @@ class SimulatedPolicy:
     def __init__(self, spec: PolicySpec, seed: int, timeouts: Timeouts = TIMEOUTS) -> None:
         self.name = spec.label
         self.faults: list[PolicyFault] = []
+        self.proposed: int | None = None
+        """The result of the latest call, or None if it failed."""
         self._spec = spec
         self._seed = seed
         self._timeouts = timeouts
@@ -67,11 +69,13 @@ class SimulatedPolicy:
             if self._process is None or self._process.is_closed:
                 self._process = PolicyProcess(self._spec, self._timeouts)
                 self._process.load(self._seed + len(self.faults))
-            return self._process.decide(cluster)
+            self.proposed = self._process.decide(cluster)
         except PolicyError as error:
+            self.proposed = None
             self._hangs += isinstance(error, PolicyTimeoutError)
             self.faults.append(PolicyFault(cluster.time_s, f"The scaling policy {self.name} {error}."))
             raise
+        return self.proposed
 
     def close(self) -> None:
         if self._process is not None:

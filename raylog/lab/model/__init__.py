@@ -6,5 +6,6 @@ real.
 - ``cluster.simulate`` turns a ``scenario`` into a ``timeline``.
 - ``cloud`` models Ray and the machines, ``leaders`` and ``gateways`` the roles, and ``clients`` the Kafka clients.
 - ``demand`` computes the work that the loads cause, and ``flow`` how much of it the cluster does in each tick.
-- ``pace`` saves CPU time in long runs, and ``recorder`` builds the timeline.
+- ``launches`` limits the rate at which nodes start.
+- ``pace`` saves CPU time in long runs, and ``recorder`` and ``proposals`` build the timeline.
 """

@@ -1,5 +1,6 @@
 """Models Ray's autoscaler and the cloud. A launch cannot be cancelled, and a node is billed from its launch."""
 
+import asyncio
 import math
 from collections import Counter
 from collections.abc import Callable, Sequence
@@ -10,6 +11,7 @@ from typing import Final
 from raylog.controller.placement.node import Node
 from raylog.controller.ports import SizeRequest
 from raylog.lab.experiment import node_name
+from raylog.lab.model.launches import LaunchQueue
 from raylog.lab.model.world import RETRY_S, World
 from raylog.model.errors import RetryError
 
@@ -50,6 +52,8 @@ class Cloud:
         self._fail_over = fail_over
         self._starts = count()
         self._booting: Counter[str] = Counter()
+        """Includes the nodes that wait for their launch."""
+        self._launches = LaunchQueue(world, self._workers_by_zone)
         self._idle_since_s: dict[Host, float] = {}
         self.hosts: dict[str, Host] = {}
         self.lost_zones: list[str] = []
@@ -58,7 +62,7 @@ class Cloud:
 
     @property
     def billed(self) -> int:
-        return len(self.hosts) + self._booting.total()
+        return len(self.hosts) + self._booting.total() - len(self._launches)
 
     @property
     def open_zones(self) -> list[str]:
@@ -83,7 +87,7 @@ class Cloud:
             missing = max(0, wanted.total() - self._booting.total())
             for zone in list((wanted - self._booting).elements())[:missing]:
                 self._booting[zone] += 1
-                self._world.spawn(self._boot(zone))
+                self._world.spawn(self._boot(zone, self._launches.request(zone)))
 
     async def nodes_with_jobs(self) -> frozenset[str]:
         return frozenset()
@@ -137,12 +141,13 @@ class Cloud:
             await self._world.ray_available()
             if zone not in self.lost_zones:
                 self._booting[zone] += 1
-                if await self._boot(zone):
+                if await self._boot(zone, self._launches.request(zone)):
                     return
             await self._world.spend(10 * RETRY_S)
 
-    async def _boot(self, zone: str) -> bool:
+    async def _boot(self, zone: str, launched: asyncio.Event) -> bool:
         """Finish a launch, and return whether its zone has survived it."""
+        await launched.wait()
         await self._world.clock.sleep(self._rng.uniform(*self._scenario.boot_s))
         await self._world.ray_available()
         self._booting[zone] -= 1
@@ -150,6 +155,9 @@ class Cloud:
             return False
         await self.add("", zone)
         return True
+
+    def _workers_by_zone(self) -> Counter[str]:
+        return Counter(host.node.zone or "" for host in self.hosts.values() if not host.node.is_head)
 
     def _add(self, name: str, zone: str) -> None:
         scenario, start_id = self._scenario, f"node.{next(self._starts)}"

@@ -22,6 +22,7 @@ from raylog.controller.controller import Controller
 from raylog.controller.metrics import ControllerMetrics
 from raylog.controller.placement.rules import ClusterRules
 from raylog.controller.ports import Ports
+from raylog.controller.scaling.scaler import ScalingRound
 from raylog.lab.experiment import node_name
 from raylog.lab.model.clients import Clients
 from raylog.lab.model.cloud import Cloud
@@ -33,6 +34,7 @@ from raylog.lab.model.layout import Layout
 from raylog.lab.model.leaders import Leaders
 from raylog.lab.model.loop import VirtualLoop
 from raylog.lab.model.meters import Meters
+from raylog.lab.model.proposals import ProposalRecorder
 from raylog.lab.model.recorder import Recorder, Totals
 from raylog.lab.model.scenario import Scenario
 from raylog.lab.model.timeline import ROWS_MAX, Mark, Timeline
@@ -122,7 +124,9 @@ class _Cluster:
         self._ticks = max(1, math.ceil(round(scenario.seconds / self._tick_s, 6)))
         reports = math.ceil(self._ticks / ROWS_MAX / self._report_ticks)
         self._row_ticks = 1 if self._ticks <= ROWS_MAX else reports * self._report_ticks
-        self._recorder = Recorder(scenario, demand, math.ceil(self._ticks / self._row_ticks))
+        rows = math.ceil(self._ticks / self._row_ticks)
+        self._recorder = Recorder(scenario, demand, rows)
+        self._proposals = ProposalRecorder(rows, scenario.nodes)
         self._pending: list[_Tick] = []
         self._calm: Offer | None = None
         """The highest load that may be merged with other ticks, or None if each needs its own step."""
@@ -140,7 +144,9 @@ class _Cluster:
             keeper.cancel()
             await world.controller.close()
         start_s, faults = self._scenario.start_ms / 1000, self._policy.faults if self._policy else []
-        return self._recorder.timeline(self._events.marks, [Mark(one.time_s - start_s, one.message) for one in faults])
+        marks = [Mark(one.time_s - start_s, one.message) for one in faults]
+        timeline = self._recorder.timeline(self._events.marks, marks)
+        return replace(timeline, proposals=self._proposals.columns()) if self._policy else timeline
 
     async def _start_controller(self) -> None:
         world, scenario, leaders = self._world, self._scenario, self._leaders
@@ -171,6 +177,7 @@ class _Cluster:
             metrics=ControllerMetrics(CollectorRegistry()),
             log=RoleLogger(logging.Logger("model", logging.CRITICAL), {}),
             own_node=node_name(0),
+            overrules_policy=scenario.overrules_policy,
         )
         controller = Controller(context, deployment_id="model", nodes=self._cloud.nodes())
         await controller.start()
@@ -215,6 +222,8 @@ class _Cluster:
             if not (is_calm := self._is_calm(latest)):
                 self._advance(row)
             self._pending.append(latest)
+            if self._policy:
+                self._proposals.add(row, seconds, self._latest_decision(), self._policy.proposed)
             ends_row = (tick + 1) % self._row_ticks == 0 or tick + 1 == self._ticks
             reports = (tick + 1) % self._report_ticks == 0
             if ends_row or reports or not is_calm:
@@ -227,6 +236,10 @@ class _Cluster:
                 await self._report()
                 progress(began_s + seconds)
         progress(scenario.seconds)
+
+    def _latest_decision(self) -> ScalingRound | None:
+        parts = self._world.controller._parts
+        return parts.scaler.latest if parts and parts.scaler else None
 
     async def _report(self) -> None:
         step, utilisation = self._step, 1.0 if self._calm is None else self._step.utilisation

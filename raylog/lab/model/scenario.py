@@ -142,8 +142,10 @@ class Scenario:
     """The roles' CPU time, relative to ``raylog.costs.measured``. An Arm machine's allowance is added to it."""
     boot_s: tuple[float, float] = (60, 180)
     process_start_s: float = 5
-    idle_s: float = 900
+    idle_s: float = 60
     """How long Ray keeps a drained node."""
+    upscaling_speed: float | None = None
+    """See ``raylog.lab.model.launches``. With None, every requested node is launched immediately."""
     latency: LatencyModel = S3_STANDARD
     events: tuple[Event, ...] = ()
     spot_losses_per_node_hour: float = 0.0
@@ -155,6 +157,8 @@ class Scenario:
     broker: Mapping[str, str] = field(default_factory=dict)
     limits: Limits = field(default_factory=Limits)
     policy: PolicySpec | None = None
+    overrules_policy: bool = True
+    """Whether the controller keeps the reserve for a lost zone against ``policy``, as a real one does."""
     start_ms: int = 1_767_571_200_000
     """The wall clock when the load begins. The default is midnight UTC on a Monday."""
     tick_s: float = 2

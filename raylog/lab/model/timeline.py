@@ -25,6 +25,17 @@ class WalRates(NamedTuple):
     batches_hz: Floats
 
 
+class Proposals(NamedTuple):
+    """What the experiment's policy proposed, and for how long the controller did not follow it."""
+
+    nodes: Floats
+    """While the policy is failing, the default policy's decision."""
+    overruled_s: Floats
+    """The controller wanted more nodes for the reserve, or could drain none because their zones or WAL classes needed them."""
+    limited_s: Floats
+    """The proposal was outside the node limits."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False, repr=False)
 class Timeline:
     """Columns with one row for each tick. In a long run, a row holds the means of several ticks, unless noted."""
@@ -69,3 +80,5 @@ class Timeline:
     """The bytes offered to each topic in the whole run."""
     events: tuple[Mark, ...] = ()
     policy_faults: tuple[Mark, ...] = ()
+    proposals: Proposals | None = None
+    """None with the default policy."""

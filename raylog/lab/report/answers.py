@@ -9,6 +9,9 @@ from raylog.lab.simulation.figures import SIMULATED, Figures, Summary
 
 COLUMNS: Final = ("", "this run", "sized for the peak", "ideal")
 GROUPS: Final = {"cost": "Nodes and cost", "provisioning": "Overload and provisioning"}
+OVERRULED_ADVICE: Final = (
+    "With model.overrule_policy=false, a simulation keeps only one node per zone against a policy."
+)
 
 
 class Answer(NamedTuple):
@@ -75,6 +78,16 @@ def warnings(run: Figures) -> Iterator[str]:
     if faults := run.policy_faults:
         more = f" The report lists {len(faults) - 1} more under 'Policy faults'." if len(faults) > 1 else ""
         yield f"The policy failed, so these figures are partly or wholly the default policy's. {faults[0]}{more}"
+    if overruled_s := run.summary.policy_overruled_s:
+        yield (
+            f"The policy was overruled for {_part_of(run, overruled_s)}: the controller kept more nodes than it "
+            f"proposed, as the reserve for a lost zone or because it could not drain them. {OVERRULED_ADVICE}"
+        )
+    if limited_s := run.summary.policy_limited_s:
+        yield (
+            f"The policy's proposal was outside the node limits for {_part_of(run, limited_s)}, so the nearest limit "
+            "applied. The limits are raylog.scaling.nodes.min and raylog.scaling.nodes.max."
+        )
     if run.limited_s:
         yield (
             f"The limit of {run.nodes_limit} nodes was too low for {duration(run.limited_s)}: the demand needed up to "
@@ -83,6 +96,10 @@ def warnings(run: Figures) -> Iterator[str]:
         )
     if (left := run.series["backlog_bytes"][-1]) > run.mean("demand_bytes_s") * run.window_s:
         yield f"The run ended before the cluster had caught up, with a backlog of {size(left)}."
+
+
+def _part_of(run: Figures, seconds: float) -> str:
+    return f"{duration(seconds)} ({number(100 * seconds / run.seconds)} % of the time)"
 
 
 def summary_facts(summary: Summary, seconds: float) -> Iterator[Fact]:
@@ -112,6 +129,12 @@ def summary_facts(summary: Summary, seconds: float) -> Iterator[Fact]:
         yield Fact("provisioning", "largest backlog", summary.backlog_bytes_max, formatted=size)
     if summary.moves is not None:
         yield Fact("provisioning", "partition moves", summary.moves)
+    for name, policy_s in (
+        ("policy overruled", summary.policy_overruled_s),
+        ("policy outside the limits", summary.policy_limited_s),
+    ):
+        if policy_s is not None:
+            yield Fact("provisioning", name, policy_s, formatted=duration, better=Better.NEITHER)
 
 
 def rows(run: Figures, group: str) -> list[tuple[str, ...]]:

@@ -12,7 +12,7 @@ from raylog.lab.facts import Better, Fact, duration, facts, money, number
 from raylog.lab.outcome import Outcome
 from raylog.lab.report import answers, html, page
 from raylog.lab.report.chart import Chart, Values
-from raylog.lab.report.simulated import TERMS, byte_chart, empty_chart
+from raylog.lab.report.simulated import TERMS, byte_chart, empty_chart, proposed_line
 from raylog.lab.simulation.figures import SIMULATED, Figures
 from raylog.model.limits import MIB
 
@@ -141,6 +141,12 @@ def conclusion(first: Run, second: Run) -> list[str]:
         f"{verdict}: B costs {money(b.dollars)} against A's {money(a.dollars)}, and is overloaded for "
         f"{duration(b.overloaded_s)} against {duration(a.overloaded_s)}."
     ]
+    for side, own in (("A", a), ("B", b)):
+        if own.policy_overruled_s:
+            found.append(
+                f"{side}'s policy was overruled for {duration(own.policy_overruled_s)}, so its figures are partly "
+                "those of the reserve for a lost zone."
+            )
     before, after = a.underprovisioned_node_hours, b.underprovisioned_node_hours
     if not _is_same(before, after) and winners == {"B" if after > before else "A"}:
         less, more = map(number, sorted((before, after)))
@@ -257,6 +263,8 @@ def _simulated_charts(first: Figures, second: Figures, empty: Chart) -> Iterator
         yield byte_chart(empty, "Demand, {}/s", both("demand_bytes_s"))
     yield byte_chart(empty, "Capacity, {}/s", demand | both("capacity_bytes_s"))
     yield replace(empty, title="Serving nodes", lines=needed | both("nodes"), is_whole=True)
+    if proposed := {side: line for side, run in (("A", first), ("B", second)) if (line := proposed_line(run))}:
+        yield replace(empty, title="Proposed nodes", lines=needed | proposed, is_whole=True)
     yield byte_chart(empty, "Backlog, {}", both("backlog_bytes"))
     yield replace(empty, title="Cumulative overload, s", lines=totals("overloaded_s"))
     yield replace(empty, title="Cumulative partition moves", lines=totals("moves"), is_whole=True)

@@ -20,6 +20,10 @@ TERMS: Final = {
     "Backlog": "Bytes that producers have offered, but that the cluster has not yet accepted.",
     "Needed nodes": "The nodes that carry the demand at the default target utilisation, which keeps a reserve for the "
     "loss of a zone. They do not depend on the policy.",
+    "Proposed nodes": "What an experiment's own policy returned, before the node limits and the reserve applied. "
+    "Charts cut it off at twice the upper limit.",
+    "Policy overruled": "The controller wants more nodes than the policy for the reserve, or can drain none because "
+    "their zones or WAL classes need them. The time for boots and drains does not count, nor do the node limits.",
     "Underprovisioned": "Fewer nodes serve than are needed, even if within the autoscaler's tolerance. The reserve is "
     "then incomplete, but clients notice nothing until the cluster is overloaded.",
     "Overprovisioned": "More nodes serve than are needed. Booting and drained nodes are billed, but do not serve.",
@@ -120,11 +124,14 @@ def charts(run: Figures) -> Iterator[Chart]:
     yield byte_chart(replace(shaded, styles=styles), "Demand and capacity, {}/s", rates)
     zones = {f"zone {key.removeprefix(ZONE_PREFIX)}": series[key] for key in series if key.startswith(ZONE_PREFIX)}
     styles = {"billed": "ink thin", "needed": "c1 thin", "serving": "c0", "limit": "limit thin dashed"}
+    styles["proposed"] = "c3 dashed"
     counts = replace(empty, styles=styles, is_whole=True)
     yield replace(counts, title="Nodes by zone", areas=zones, lines={"billed": series["nodes_billed"]})
     lag = {"accepted but not yet read": series["lag_bytes"]} if any(series["lag_bytes"]) else {}
     yield byte_chart(shaded, "Backlog, {}", {"offered but not yet accepted": series["backlog_bytes"], **lag})
     nodes = {"needed": series["nodes_needed"], "serving": series["nodes"]}
+    if proposed := proposed_line(run):
+        nodes["proposed"] = proposed
     if run.limited_s and run.nodes_limit:
         nodes["limit"] = [run.nodes_limit] * len(series["nodes"])
     yield replace(counts, title="Needed and serving nodes", lines=nodes)
@@ -136,6 +143,11 @@ def charts(run: Figures) -> Iterator[Chart]:
     }
     styles = {"sized for the peak": "faint thin dashed", "ideal": "c1 thin"}
     yield replace(empty, title="Cumulative cost, dollars", lines=dollars, styles=styles)
+
+
+def proposed_line(run: Figures) -> list[float]:
+    """Return the policy's proposals, if any. They are cut off, because a huge one would flatten all other lines."""
+    return [min(nodes, 2 * (run.nodes_limit or nodes)) for nodes in run.series.get("nodes_proposed", ())]
 
 
 def _moves(run: Figures, empty: Chart) -> Chart:

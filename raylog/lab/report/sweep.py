@@ -6,6 +6,7 @@ from typing import Any, Final
 from raylog.lab.experiment_file import DEFAULT_POLICY
 from raylog.lab.facts import duration, money
 from raylog.lab.report import html, scatter
+from raylog.lab.report.answers import OVERRULED_ADVICE
 from raylog.lab.simulation.figures import SIMULATED
 from raylog.lab.sweeps.figures import Spread, SweepFigures, Variant, label_of
 
@@ -27,8 +28,8 @@ def as_text(sweep: SweepFigures) -> str:
     rows = [_HEAD, *(_row(variant, sweep) for variant in sweep.variants)]
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     table = ["  ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
-    lines = [sweep.title, _scope(sweep), "", *table, "", *_verdict(sweep), *_problems(sweep), *sweep.notes, SIMULATED]
-    return "\n".join(lines)
+    remarks = [*_verdict(sweep), *_problems(sweep), *(f"Warning: {text}" for text in _overrulings(sweep))]
+    return "\n".join([sweep.title, _scope(sweep), "", *table, "", *remarks, *sweep.notes, SIMULATED])
 
 
 def page(sweep: SweepFigures, data: Mapping[str, Any]) -> str:
@@ -37,7 +38,7 @@ def page(sweep: SweepFigures, data: Mapping[str, Any]) -> str:
         html.heading(title, 1),
         html.paragraph(_scope(sweep), "soft"),
         html.notice(SIMULATED),
-        *(html.notice(problem, is_bad=True) for problem in _problems(sweep)),
+        *(html.notice(problem, is_bad=True) for problem in (*_problems(sweep), *_overrulings(sweep))),
         *(html.paragraph(verdict, "verdict") for verdict in _verdict(sweep)),
         scatter.figure(sweep),
         html.grid("scroll", [html.table((_row(variant, sweep) for variant in sweep.variants), _HEAD, "variants")]),
@@ -57,6 +58,8 @@ def _row(variant: Variant, sweep: SweepFigures) -> tuple[str, ...]:
     marks = {
         "front": variant.number in sweep.front,
         "policy fell back": variant.fell_back,
+        "policy overruled": variant.was_overruled,
+        "policy outside the limits": variant.was_limited,
         f"{variant.finished} of {len(variant.runs)} finished": variant.finished < len(variant.runs),
     }
     figures = ["-"] * 5
@@ -99,6 +102,17 @@ def _problems(sweep: SweepFigures) -> list[str]:
     if len(problems) > _LISTED_MAX:
         problems[_LISTED_MAX:] = ["The JSON data has the errors and policy faults of the other runs."]
     return problems
+
+
+def _overrulings(sweep: SweepFigures) -> list[str]:
+    if not (overruled := [variant for variant in sweep.variants if variant.was_overruled]):
+        return []
+    means_s = [variant.spread("policy_overruled_s").mean for variant in overruled]
+    times = " to ".join(dict.fromkeys(map(duration, (min(means_s), max(means_s)))))
+    return [
+        f"In {_numbered('variant', [variant.number for variant in overruled])}, the reserve for a lost zone overruled "
+        f"the policy for {times} per run. {OVERRULED_ADVICE}"
+    ]
 
 
 def _numbered(noun: str, numbers: Sequence[int]) -> str:

@@ -47,6 +47,8 @@ def evaluate(
         scenario, timeline, needed, np.full_like(ideal, ideal.max())
     )
     ideal_summary, series["dollars_ideal"] = _calculated(scenario, timeline, needed, ideal)
+    if proposals := timeline.proposals:
+        series |= {"nodes_proposed": proposals.nodes, "policy_overruled_s": proposals.overruled_s}
     return Result(
         name=name,
         title=title or name,
@@ -62,6 +64,8 @@ def evaluate(
             dropped_bytes=round(_total(timeline.dropped_bytes_s * timeline.seconds)),
             unavailable_s=_total(timeline.unavailable_s),
             moves=round(timeline.moves[-1]),
+            policy_overruled_s=_total(proposals.overruled_s) if proposals else None,
+            policy_limited_s=_total(proposals.limited_s) if proposals else None,
         ),
         peak_sized=peak_summary,
         ideal=ideal_summary,
@@ -177,7 +181,15 @@ def _assumptions(scenario: Scenario, timeline: Timeline) -> dict[str, str]:
         "Prices": f"{region.name}, {region.as_of}. A node costs ${machine.hour:g} an hour. Traffic is priced as if "
         "clients and nodes were always spread evenly over all zones.",
         **({"Policy options": ", ".join(f"{key}={value}" for key, value in options.items())} if options else {}),
+        **dict(_optional_assumptions(scenario)),
     }
+
+
+def _optional_assumptions(scenario: Scenario) -> Iterator[tuple[str, str]]:
+    if scenario.upscaling_speed is not None:
+        yield "Launches", f"Limited as by Ray's autoscaler, with an upscaling_speed of {scenario.upscaling_speed:g}."
+    if scenario.policy and not scenario.overrules_policy:
+        yield "Reserve", "Unlike on a real cluster, the reserve for a lost zone does not overrule the policy."
 
 
 def _distinct(texts: Iterable[str], separator: str = ", ") -> str:

@@ -32,6 +32,11 @@ SERIES: Final = {
     "dollars_ideal": "the cost so far of the ideal cluster",
 }
 """The meaning of each series."""
+POLICY_SERIES: Final = {
+    "nodes_proposed": "what the experiment's policy proposes, or the default policy while that one is failing",
+    "policy_overruled_s": "the time for which the reserve for a lost zone, or a zone's needs, overruled the policy",
+}
+"""Only a run with a policy of its own has these series, unless an earlier release saved it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -59,6 +64,11 @@ class Summary:
     dropped_bytes: float | None = None
     unavailable_s: float | None = None
     moves: int | None = None
+    policy_overruled_s: float | None = None
+    """For how long the zones' needs and the reserve for a lost zone kept more nodes than the policy proposed. Like the
+    next field, it is also None for the default policy, and in a report of an earlier release."""
+    policy_limited_s: float | None = None
+    """For how long the policy's proposal was outside the node limits."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -92,7 +102,7 @@ class Figures:
     events: Sequence[Event] = field(repr=False)
     window_s: float
     series: Mapping[str, Sequence[float]] = field(repr=False)
-    """One value per window for each name in ``SERIES``, and for each zone."""
+    """One value per window for each name in ``SERIES`` and ``POLICY_SERIES``, and for each zone."""
 
     def mean(self, name: str) -> float:
         return sum(self.series[name]) / len(self.series[name])

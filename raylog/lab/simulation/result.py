@@ -11,7 +11,7 @@ from raylog.lab.report import html
 from raylog.lab.report.answers import as_text
 from raylog.lab.report.chart import Event
 from raylog.lab.report.simulated import report
-from raylog.lab.simulation.figures import SERIES, SIMULATED, Figures, Summary
+from raylog.lab.simulation.figures import POLICY_SERIES, SERIES, SIMULATED, Figures, Summary
 from raylog.lab.simulation.savable import Savable
 from raylog.model.errors import InvalidError
 
@@ -50,7 +50,7 @@ class Result(Figures, Savable):
         times = [round(1000 * (self.start_s + at_s)) for at_s in starts]
         fields = [pa.field("time", pa.timestamp("ms", "UTC")), pa.field("at_s", pa.float64())]
         for name in self.series:
-            about = SERIES.get(name, "a zone's serving nodes")
+            about = (SERIES | POLICY_SERIES).get(name, "a zone's serving nodes")
             fields.append(pa.field(name, pa.float64(), metadata={"description": about}))
         others = {key: value for key, value in self.to_json().items() if key != "series"}
         schema = pa.schema(fields, metadata={"simulated": SIMULATED, "raylog": json.dumps(others)})

@@ -75,6 +75,7 @@ def scenario_of(experiment: Experiment, trace: Trace | None) -> tuple[Scenario, 
         leaders=spec.options.get("leaders", 0),
         boot_s=cloud.boot_s,
         idle_s=cloud.idle_s,
+        upscaling_speed=cloud.upscaling_speed,
         latency=LATENCY_MODELS.get(spec.latency, NO_LATENCY),
         events=tuple(Event(**asdict(one), label=one.label) for one in experiment.events if one.at_s < seconds),
         spot_losses_per_node_hour=cloud.spot_losses_per_node_hour,
@@ -239,6 +240,8 @@ def _notes(experiment: Experiment, spec: LocalCluster, scenario: Scenario, trace
         yield f"The run ends before the event '{late[0].label}'."
     if spec.policy_options and not spec.policy:
         yield "The default policy ignores policy_options."
+    if not scenario.overrules_policy and not spec.policy:
+        yield "The default policy ignores model.overrule_policy, because it keeps the reserve itself."
     if scenario.nodes_min == scenario.nodes_max:
         yield f"Autoscaling is off, because {_MAX} does not exceed {_MIN}."
     elif scenario.boot_s[1] > scenario.seconds:

@@ -89,4 +89,6 @@ def _describe(run: Run) -> str:
     if run.summary is None:
         return f"failed. {run.error}"
     fallback = " (the policy fell back)" if run.policy_fault else ""
-    return f"{money(run.summary.dollars)}, overloaded for {duration(run.summary.overloaded_s)}{fallback}"
+    overruled_s = run.summary.policy_overruled_s
+    overruled = f", policy overruled for {duration(overruled_s)}" if overruled_s else ""
+    return f"{money(run.summary.dollars)}, overloaded for {duration(run.summary.overloaded_s)}{overruled}{fallback}"

@@ -56,6 +56,14 @@ class Variant:
         return any(run.policy_fault for run in self.runs)
 
     @property
+    def was_overruled(self) -> bool:
+        return any(run.summary and run.summary.policy_overruled_s for run in self.runs)
+
+    @property
+    def was_limited(self) -> bool:
+        return any(run.summary and run.summary.policy_limited_s for run in self.runs)
+
+    @property
     def is_comparable(self) -> bool:
         return self.finished == len(self.runs) and not self.fell_back
 

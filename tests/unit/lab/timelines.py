@@ -39,6 +39,7 @@ def timeline_of(mib_s, nodes, *, wal="object", row_s=HOUR_S, **changed):
         "topic_bytes": {"events": float(offered @ seconds)},
         "events": (),
         "policy_faults": (),
+        "proposals": None,
     }
     return Timeline(**(dict.fromkeys(Timeline.__slots__, np.zeros(len(offered))) | columns | changed))
 
