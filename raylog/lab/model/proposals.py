@@ -43,6 +43,6 @@ class ProposalRecorder:
 
 
 def _is_overruled(decision: ScalingRound, allowed: int) -> bool:
-    """Return whether the controller keeps the cluster above ``allowed``, which is the proposal within the node limits."""
+    """Return whether the controller keeps more nodes than ``allowed``, the proposal within the node limits."""
     plan = decision.plan
     return plan.wanted > allowed or plan.verdict is Verdict.ALL_STAY

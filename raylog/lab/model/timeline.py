@@ -31,7 +31,7 @@ class Proposals(NamedTuple):
     nodes: Floats
     """While the policy is failing, the default policy's decision."""
     overruled_s: Floats
-    """The controller wanted more nodes for the reserve, or could drain none because their zones or WAL classes needed them."""
+    """The controller wanted more nodes for the reserve, or could drain none of the surplus ones."""
     limited_s: Floats
     """The proposal was outside the node limits."""
 
