@@ -145,7 +145,7 @@ def charts(run: Figures) -> Iterator[Chart]:
     yield replace(empty, title="Cumulative cost, dollars", lines=dollars, styles=styles)
 
 
-def proposed_line(run: Figures) -> list[float]:
+def proposed_line(run: Figures) -> Sequence[float]:
     """Return the policy's proposals, if any. They are cut off, because a huge one would flatten all other lines."""
     return [min(nodes, 2 * (run.nodes_limit or nodes)) for nodes in run.series.get("nodes_proposed", ())]
 
