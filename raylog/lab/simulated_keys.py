@@ -78,10 +78,11 @@ def trace(top: Table) -> TracedLoad | None:
     if not top.has("trace"):
         return None
     table = Table({"file": top.text("trace")}, top.file, "trace") if top.holds("trace", str) else top.table("trace")
+    readers: dict[str, Any] = {"record_bytes": table.size_bytes, "from": table.time_text, "to": table.time_text}
     options: dict[str, Any] = {
-        key: table.size_bytes(key) if key == "record_bytes" else table.text(key)
-        for key in (option.name for option in fields(TraceOptions))
-        if table.has(key)
+        option.name: readers.get(key, table.text)(key)
+        for option in fields(TraceOptions)
+        if table.has(key := option.name.removesuffix("_"))
     }
     made = TracedLoad(
         file=table.path("file") if table.has("file") else None,

@@ -5,6 +5,7 @@ from datetime import UTC, datetime, timedelta
 import numpy as np
 import pytest
 
+from raylog.lab.simulation.api import prepare
 from raylog.lab.simulation.traced import summary
 from raylog.lab.traces.read import read_trace
 from raylog.lab.traces.trace import TraceOptions
@@ -192,6 +193,13 @@ def test_wrong_periods(read, options, message):
 def test_a_period_of_counters_has_the_file_s_offset_and_its_last_step(read):
     rows = [["time", "bytes_total"], *([at(n, "%FT%T+05:00"), 60 * n * n] for n in range(20))]
     assert read(rows, from_="06:02", to="06:08").rates[:, 0].tolist() == [5, 7, 9, 11, 13, 15]
+
+
+def test_the_run_starts_at_the_period_that_an_experiment_selects(read, tmp_path):
+    read(QUARTER, to="2h")
+    (tmp_path / "evening.yaml").write_text("trace: {file: trace.csv, from: 2026-11-27 18:00:00}")
+    scenario = prepare(tmp_path / "evening.yaml", settings={"trace.to": "20:00"}).scenario
+    assert (scenario.start_ms, scenario.seconds) == (START_MS + 36 * 3_600_000, 7200)
 
 
 def test_the_summary(read):
