@@ -429,7 +429,8 @@ class Sizer:
         elif self._overrules_policy:
             self._wanted = _within_limits(max(proposed, _reserve(default, cluster)), cluster)
         else:
-            self._wanted, need = _within_limits(proposed, cluster), replace(need, by_zone=dict.fromkeys(need.by_zone, 1))
+            self._wanted = _within_limits(proposed, cluster)
+            need = replace(need, by_zone=dict.fromkeys(need.by_zone, 1), by_class={})
         self._is_demand_known |= view.is_measured or self._wanted > len(serving)
         kept = self._minimums.update(now_s, view.nodes, goals.kept_s)
         verdict, node = self._next(view, need, goals) if kept is None else (Verdict.TAKES_BACK, kept)

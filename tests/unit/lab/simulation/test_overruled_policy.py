@@ -77,6 +77,12 @@ def test_without_the_reserve_a_policy_gets_its_nodes_in_all_zones(run_with, prop
 
 
 @long
+def test_without_the_reserve_busy_leaders_keep_no_nodes_either(run_with):
+    result = run_with(3, _FREE | {"load.0.rate": "600MiB/s", "cluster.nodes": 12, "topics.0.partitions": 48})
+    assert (last_by_zone(result), policy_warnings(result)) == ([1, 1, 1], [])
+
+
+@long
 def test_a_node_that_its_zone_needs_counts_as_overruling(run_with):
     result = run_with(1, _FREE | {"raylog.scaling.nodes.min": 1})
     assert last_by_zone(result) == [1, 1, 1]
