@@ -37,6 +37,7 @@ from raylog.controller.scaling.sizer import (
     Verdict,
 )
 from raylog.controller.scaling.supervisor import PolicySupervisor
+from raylog.model.capacity import GATEWAY_FIXED_CORES
 from raylog.model.errors import RetryError
 from raylog.model.ids import LeaderId
 from raylog.model.runtime.logs import fields
@@ -87,7 +88,11 @@ class Observer:
             if not leader.dedicated:
                 loads[leader.wal_class].append(report)
         reported, used = self.gateways.loads(), self.gateways.cpus()
-        gateways = {node.name: [load.demand for load in reported.get(node.name, ())] for node in rules.nodes}
+        gateways = {
+            name: [_lasting(load.demand, standing) for load in reported.get(name, ())]
+            for name, standing in standings.items()
+            if standing is not Standing.LEFT  # its last reports outlive it, while its clients count elsewhere
+        }
         cpu = sum(sum(used.get(name, ())) for name in gateways) + sum(report.cpu for _, report in measured)
         demands = self._load_demands(state, serving, loads)
         # A gateway has one event loop, so it can use only one CPU however many its node has.
@@ -110,7 +115,7 @@ class Observer:
                     group=node.group,
                     mounts=node.mounts if node.leaders else {},
                     use=by_node[node.name] / (max(1, node.leaders) * self.capacity),
-                    gateway_use=fmean(gateways[node.name] or [0.0]),
+                    gateway_use=fmean(gateways.get(node.name) or [0.0]),
                     partitions=partitions[node.name],
                     age_s=now_s - self._known_since_s[node.start_id],
                     is_head=node.is_head,
@@ -157,6 +162,11 @@ class Observer:
                 by_cpu = sum(report.demand for report in reports) / counts[wal_class]
                 demands.append(Demand(kind=Kind.LOAD, wal_class=wal_class, use=max(by_weight, by_cpu)))
         return demands
+
+
+def _lasting(demand: float, standing: Standing) -> float:
+    """Return the part of a gateway's demand that the serving nodes have, or will inherit."""
+    return demand if standing is Standing.SERVES else max(0.0, demand - GATEWAY_FIXED_CORES)
 
 
 class ScalingRound(NamedTuple):
@@ -247,14 +257,14 @@ class Scaler:
 
     async def _step(self, plan: SizePlan) -> None:
         if plan.verdict is Verdict.SHRINKS:
-            await self._submit(start_scale_down(self._metadata.planned, self._context.nodes, plan.node))
-            self._log.info("scaling down: draining a node", extra=fields(node=plan.node, wanted=plan.wanted))
+            planned, nodes = self._metadata.planned, self._context.nodes
+            await self._submit(tuple(one for name in plan.nodes for one in start_scale_down(planned, nodes, name)))
+            for name in plan.nodes:
+                self._log.info("scaling down: draining a node", extra=fields(node=name, wanted=plan.wanted))
         elif plan.verdict is Verdict.TAKES_BACK:
-            await self._submit(cancel_scale_down(self._metadata.planned, plan.node))
-            self._log.info(
-                "returning a draining node to service",
-                extra=fields(node=plan.node, wanted=plan.wanted),
-            )
+            (name,) = plan.nodes
+            await self._submit(cancel_scale_down(self._metadata.planned, name))
+            self._log.info("returning a draining node to service", extra=fields(node=name, wanted=plan.wanted))
 
     async def _stop(self) -> None:
         """Disable autoscaling: cancel scale-down drains, and withdraw the request for nodes."""
@@ -296,7 +306,7 @@ def _describe(result: ScalingRound) -> dict[str, object]:
     rule = SizeRule(result.goals, len(result.view.zone_sizes))
     return {
         "verdict": plan.verdict.value,
-        "node": plan.node or None,
+        "node": next(iter(plan.nodes), None),
         "wanted": plan.wanted,
         "serving": plan.serving,
         "needed": need.unbounded,

@@ -6,7 +6,8 @@ The planner keeps a history of recent demand and is otherwise pure, so the same 
   target comes from ``raylog.model.capacity``.
 - A policy (``raylog.scaling``) turns the required count into the desired one. The default policy sees every sample, so
   it can take over from the operator's policy at any time.
-- The cluster shrinks one node at a time, and never while a report from a leader process or from a node's gateways is
+- The work on a backlog does not count as demand (``controller.scaling.catching_up``).
+- The surplus nodes are drained together, and never while a report from a leader process or from a node's gateways is
   missing.
 - New nodes go to the zones that need them (``controller.scaling.zones``).
 - The node to remove is the least loaded one in the largest zone that can spare one, or the newest in a tie. Ray keeps a
@@ -25,6 +26,7 @@ from functools import cached_property
 from math import ceil
 
 from raylog.controller.ports import NodeRequest, SizeRequest
+from raylog.controller.scaling.catching_up import CatchingUp
 from raylog.controller.scaling.zones import ClosedZones, LostZones, with_reserve, zones_to_grow
 from raylog.model.capacity import GATEWAY_FIXED_CORES, Capacity
 from raylog.model.limits import ScalingLimits
@@ -298,6 +300,16 @@ def next_to_leave(view: ClusterView, need: Need, minimums: GroupMinimums) -> Nod
     return min(free, key=lambda one: (-in_zone[one.zone], one.use, one.partitions, one.age_s, one.name), default=None)
 
 
+def all_to_leave(view: ClusterView, need: Need, minimums: GroupMinimums, count: int) -> list[NodeView]:
+    """Choose up to ``count`` nodes to drain together, so that no partition moves to a node that is about to leave."""
+    chosen: list[NodeView] = []
+    while len(chosen) < count and (leaving := next_to_leave(view, need, minimums)) is not None:
+        chosen.append(leaving)
+        drained = replace(leaving, standing=Standing.LEAVING)
+        view = replace(view, nodes=tuple(drained if node is leaving else node for node in view.nodes))
+    return chosen
+
+
 def why_it_stays(view: ClusterView, need: Need, minimums: GroupMinimums, node: NodeView) -> Stays | None:
     """Return why a serving node must stay, or None if it can be removed."""
     if node.is_head:
@@ -369,9 +381,9 @@ class Verdict(Enum):
     TAKES_BACK = "takes_back"
     """A drained node returns to service, because it is needed or Ray does not remove it."""
     SHRINKS = "shrinks"
-    """Fewer nodes suffice, so one is drained."""
+    """Fewer nodes suffice, so the others are drained."""
     EMPTIES = "empties"
-    """Fewer nodes suffice, and the next drain waits for the current one."""
+    """Fewer nodes suffice, and further drains wait for the current ones."""
     GROWS_SOON = "grows_soon"
     """More nodes are needed, but the scale-up delay has not passed."""
     SHRINKS_LATER = "shrinks_later"
@@ -389,8 +401,8 @@ class Verdict(Enum):
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SizePlan:
     verdict: Verdict
-    node: str = ""
-    """The node to drain or return to service."""
+    nodes: tuple[str, ...] = ()
+    """The nodes to drain, or the one to return to service."""
     wanted: int
     """The number of nodes that should serve."""
     serving: int
@@ -407,6 +419,7 @@ class Sizer:
         self._default = DefaultPolicy()
         self._wanted = 0
         self._is_demand_known = False
+        self._catching_up = CatchingUp()
         self._minimums = GroupMinimums()
         self._closed_zones = ClosedZones()
         self._lost_zones = LostZones()
@@ -414,14 +427,14 @@ class Sizer:
     def observation(self, now_s: float, time_s: float, view: ClusterView, goals: SizeGoals) -> Observation:
         """Return the input for the operator's policy. ``time_s`` is Unix time."""
         view = self._with_closed_zones(now_s, view)
-        return replace(self._observation(now_s, view, need_of(view, goals), goals), time_s=time_s)
+        return replace(self._observation(now_s, view, self._need(now_s, view, goals), goals), time_s=time_s)
 
     def next_plan(self, now_s: float, view: ClusterView, goals: SizeGoals, proposed: int | None = None) -> SizePlan:
         """Record the cluster's current load, and return the desired node count and the next scaling step. ``now_s``
         comes from the monotonic clock, and ``proposed`` from the operator's policy, if it has decided."""
         view = self._with_closed_zones(now_s, view)
         serving = view.serving
-        need = need_of(view, goals)
+        need = self._need(now_s, view, goals)
         cluster = self._observation(now_s, view, need, goals)
         default = ceil(self._default.decide(cluster))
         if proposed is None:
@@ -433,7 +446,7 @@ class Sizer:
             need = replace(need, by_zone=dict.fromkeys(need.by_zone, 1), by_class={})
         self._is_demand_known |= view.is_measured or self._wanted > len(serving)
         kept = self._minimums.update(now_s, view.nodes, goals.kept_s)
-        verdict, node = self._next(view, need, goals) if kept is None else (Verdict.TAKES_BACK, kept)
+        verdict, nodes = self._next(view, need, goals) if kept is None else (Verdict.TAKES_BACK, [kept])
         reasons = {each.name: why_it_stays(view, need, self._minimums, each) for each in serving}
         request = request_for(view, need, self._wanted)
         asked = {each.zone for each in request.new_nodes if each.zone is not None}
@@ -441,13 +454,25 @@ class Sizer:
         request = self._with_lost_zones(now_s, view, goals, request)
         return SizePlan(
             verdict=verdict,
-            node="" if node is None else node.name,
+            nodes=tuple(node.name for node in nodes),
             wanted=self._wanted,
             serving=len(serving),
             need=need,
             staying={name: why for name, why in reasons.items() if why is not None},
             request=request if self._is_demand_known else None,
         )
+
+    def _need(self, now_s: float, view: ClusterView, goals: SizeGoals) -> Need:
+        """Return the need of the load that lasts, without the work on a backlog."""
+        need = need_of(view, goals)
+        use = 0.0 if need.demand is None else need.demand.use
+        busiest = max((node.gateway_use for node in view.serving), default=0.0)
+        share = self._catching_up.lasting_share(now_s, need.exact, use=use, busiest=busiest)
+        if share == 1:
+            return need
+        nodes = tuple(replace(node, gateway_use=share * node.gateway_use) for node in view.nodes)
+        demands = tuple(replace(demand, use=share * demand.use) for demand in view.demands)
+        return replace(need_of(replace(view, nodes=nodes, demands=demands), goals), demand=need.demand)
 
     def _with_closed_zones(self, now_s: float, view: ClusterView) -> ClusterView:
         closed = self._closed_zones.at(now_s) if view.chooses_zones else frozenset(view.zone_sizes)
@@ -482,30 +507,30 @@ class Sizer:
             down_s=goals.down_s,
         )
 
-    def _next(self, view: ClusterView, need: Need, goals: SizeGoals) -> tuple[Verdict, NodeView | None]:
+    def _next(self, view: ClusterView, need: Need, goals: SizeGoals) -> tuple[Verdict, list[NodeView]]:
         serving = len(view.serving)
         if self._wanted > serving:
             again = _to_take_back(view, need)
-            return (Verdict.GROWS if again is None else Verdict.TAKES_BACK), again
+            return (Verdict.GROWS, []) if again is None else (Verdict.TAKES_BACK, [again])
         if self._wanted < serving:
             return self._next_to_shrink(view, need)
         if need.nodes > self._wanted:
-            return Verdict.GROWS_SOON, None
+            return Verdict.GROWS_SOON, []
         if need.unbounded > goals.nodes_max:
-            return Verdict.AT_MOST, None
+            return Verdict.AT_MOST, []
         if not view.is_measured:
-            return Verdict.UNMEASURED, None
+            return Verdict.UNMEASURED, []
         if need.nodes < self._wanted:
-            return Verdict.SHRINKS_LATER, None
-        return (Verdict.AT_LEAST if need.unbounded < goals.nodes_min else Verdict.ENOUGH), None
+            return Verdict.SHRINKS_LATER, []
+        return (Verdict.AT_LEAST if need.unbounded < goals.nodes_min else Verdict.ENOUGH), []
 
-    def _next_to_shrink(self, view: ClusterView, need: Need) -> tuple[Verdict, NodeView | None]:
+    def _next_to_shrink(self, view: ClusterView, need: Need) -> tuple[Verdict, list[NodeView]]:
         if not view.is_measured:
-            return Verdict.UNMEASURED, None
+            return Verdict.UNMEASURED, []
         if view.standing(Standing.LEAVING):
-            return Verdict.EMPTIES, None
-        leaving = next_to_leave(view, need, self._minimums)
-        return (Verdict.ALL_STAY if leaving is None else Verdict.SHRINKS), leaving
+            return Verdict.EMPTIES, []
+        leaving = all_to_leave(view, need, self._minimums, len(view.serving) - self._wanted)
+        return (Verdict.SHRINKS if leaving else Verdict.ALL_STAY), leaving
 
 
 def _within_limits(nodes: int, cluster: Observation) -> int:

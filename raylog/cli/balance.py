@@ -30,7 +30,7 @@ _VERDICTS: Final = {
     "shrinks": "scaling down to {wanted} by draining {node}",
     "empties": "scaling down to {wanted}; {leaving} is being drained",
     "grows_soon": "the load needs {needed}; the cluster scales up once this has lasted {up_s:g} s",
-    "shrinks_later": "the load needs only {needed}; a node is released once this has lasted {down_s:g} s",
+    "shrinks_later": "the load needs only {needed}; nodes are released once this has lasted {down_s:g} s or more",
     "at_most": "the load needs {needed}, but raylog.scaling.nodes.max is {nodes_max}",
     "at_least": "the load needs only {needed}, but raylog.scaling.nodes.min is {nodes_min}",
     "all_stay": "{wanted} would be enough, but no node can be removed: {staying}",

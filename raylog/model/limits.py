@@ -492,7 +492,8 @@ class ScalingLimits:
     up_s: float = 15.0
     """How long the load must require more nodes before the controller requests them."""
     down_s: float = 300.0
-    """How long nodes must be unneeded before the controller drains and releases them."""
+    """How long nodes must be unneeded before the controller drains and releases them. If the load has recently
+    returned after a dip, this delay extends up to threefold, but not beyond 15 minutes."""
     kept_s: float = 1800.0
     """A node drained by autoscaling returns to service if Ray has not removed it within this time. Set it higher than
     Ray's idle timeout."""

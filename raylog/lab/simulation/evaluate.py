@@ -157,8 +157,8 @@ def _assumptions(scenario: Scenario, timeline: Timeline) -> dict[str, str]:
     autoscaling = (
         f"{scenario.nodes_min} to {scenario.nodes_max} nodes, with a target utilisation of "
         f"{100 * (scaling.use or Capacity.across(len(scenario.zones)).use):.0f} % and a tolerance of "
-        f"{100 * scaling.band:g} %. The delay is {duration(scaling.up_s)} for growing and {duration(scaling.down_s)} "
-        "for shrinking."
+        f"{100 * scaling.band:g} %. The delay is {duration(scaling.up_s)} for growing and at least "
+        f"{duration(scaling.down_s)} for shrinking."
     )
     spot = f"{scenario.spot_losses_per_node_hour:g} per node-hour, with a notice of {duration(scenario.spot_notice_s)}."
     return {

@@ -1,5 +1,6 @@
 """The example policy anticipates a daily pattern, and policies run in the simulation as they do on a cluster."""
 
+from dataclasses import replace
 from datetime import datetime
 from pathlib import Path
 
@@ -56,5 +57,5 @@ def test_the_example_avoids_overload_and_a_failing_policy_equals_the_default(tmp
     ahead = simulate(rush, policy=daily_policy.__file__, settings=options)
     assert ahead.summary.overloaded_s < default.summary.overloaded_s / 2
     assert not ahead.policy_faults
-    assert failed.summary == default.summary
+    assert failed.summary == replace(default.summary, policy_overruled_s=0.0, policy_limited_s=0.0)
     assert "raised SystemExit in line 2" in str(failed)

@@ -16,6 +16,7 @@ from raylog.controller.placement.rules import ClusterRules
 from raylog.controller.scaling.scaler import Observer
 from raylog.controller.scaling.sizer import Demand, Kind, Standing
 from raylog.model.admin import NewTopic
+from raylog.model.capacity import GATEWAY_FIXED_CORES
 from raylog.model.ids import LeaderId, LogEpoch
 from raylog.model.limits import BalanceLimits
 from raylog.model.load import GatewayLoad, LoadReport, PartitionLoad
@@ -125,7 +126,16 @@ def test_what_gateways_of_a_node_that_goes_do_is_to_be_done_by_those_that_stay(w
     world.report_gateway("b", 0, 0.5)
     assert world.uses()[Kind.GATEWAYS] == pytest.approx(1 / 3)
     world.drain("b")
-    assert world.uses()[Kind.GATEWAYS] == 0.5
+    assert world.uses()[Kind.GATEWAYS] == pytest.approx((1 - GATEWAY_FIXED_CORES) / 2)
+
+
+def test_the_last_reports_of_a_node_that_has_left_do_not_count(world):
+    world.report_gateway("a", 0, 0.25)
+    world.report_gateway("b", 0, 0.5)
+    world.apply(NodeDraining(node="b", start_id="b", is_draining=True, for_scaling=True))
+    world.rules = replace(world.rules, nodes=(A, replace(B, is_draining=True)))
+    world.cleared.add("b")
+    assert world.uses()[Kind.GATEWAYS] == 0.25
 
 
 def test_a_node_whose_gateways_have_not_told_lately_is_not_measured(world):

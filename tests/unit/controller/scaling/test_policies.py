@@ -36,7 +36,8 @@ class Cluster:
         )
         plan = self.sizer.next_plan(self.now_s, view, goals, decide(self.sizer.observation(self.now_s, 0, view, goals)))
         if plan.verdict is Verdict.SHRINKS:
-            del self.zones[plan.node]
+            for name in plan.nodes:
+                del self.zones[name]
         self.zones |= {next(self.names): node.zone or "a" for node in (plan.request.new_nodes if plan.request else ())}
         return plan
 

@@ -64,10 +64,8 @@ class World:
         )
         plan = self.sizer.next_plan(self.now_s, view, self.goals)
         self.now_s += LOOK_S
-        if plan.verdict is Verdict.SHRINKS:
-            self.stand(plan.node, Standing.LEAVING)
-        elif plan.verdict is Verdict.TAKES_BACK:
-            self.stand(plan.node, Standing.SERVES)
+        for name in plan.nodes:
+            self.stand(name, Standing.LEAVING if plan.verdict is Verdict.SHRINKS else Standing.SERVES)
         self.request = plan.request or self.request
         return plan
 
@@ -111,18 +109,52 @@ def test_load_goes_up_and_down_and_nodes_follow():
     assert world.run(600) == [(Verdict.ENOUGH, 1)]
 
 
-def test_nodes_leave_one_at_a_time_and_each_is_empty_before_the_next():
-    world = World(nodes=4)
-    world.load = 0.4
-    while world.next_plan().verdict is not Verdict.SHRINKS:
+def test_the_surplus_nodes_leave_together_and_are_empty_before_further_ones():
+    world = World(nodes=5)
+    world.load = 1.4
+    while (plan := world.next_plan()).verdict is not Verdict.SHRINKS:
         pass
-    for _ in range(10):
-        assert world.next_plan().verdict is Verdict.EMPTIES
-    assert [node.standing for node in world.nodes.values()].count(Standing.LEAVING) == 1
-    assert world.request.total == 4, "it is still asked for"
+    assert len(plan.nodes) == 2
+    world.load = 0.4
+    assert [world.next_plan().verdict for _ in range(100)][-1] is Verdict.EMPTIES
+    assert [node.standing for node in world.nodes.values()].count(Standing.LEAVING) == 2
+    assert world.request.total == 5, "they are still asked for"
     world.ray()
     assert world.next_plan().verdict is Verdict.SHRINKS
-    assert world.request.total == 3
+    assert (world.request.total, len(world.serving())) == (3, 1)
+
+
+def overload(world, offered, seconds):
+    """Offer more than the nodes can do. Timestamps reveal that for a minute, and new nodes boot in three.
+
+    Returns the most nodes that were wanted."""
+    backlog, booting, wanted = 0.0, [], []
+    for step in range(round(seconds / LOOK_S)):
+        done = min(len(world.serving()), offered + backlog / LOOK_S)
+        backlog += (offered - done) * LOOK_S
+        world.load = offered if step * LOOK_S < 60 else done
+        wanted.append(world.next_plan().wanted)
+        booting += [world.now_s + 180] * (len(world.request.new_nodes) - len(booting))
+        while booting and booting[0] <= world.now_s:
+            booting.pop(0), world.join()
+    assert backlog < 1e-6
+    return max(wanted)
+
+
+@pytest.mark.parametrize("offered", [6, 10, 15])
+def test_the_work_on_a_backlog_buys_no_nodes(offered):
+    world = World(nodes=4, goals=replace(GOALS, nodes_max=100))
+    assert 2 * offered <= overload(world, offered, 1500) <= 2.4 * offered
+
+
+def test_nodes_that_stay_saturated_after_an_overload_get_further_nodes():
+    world = World(nodes=4, goals=replace(GOALS, nodes_max=40))
+    world.load = 6.0
+    world.run(60)
+    for _ in range(round(900 / LOOK_S)):
+        world.load = len(world.serving())
+        world.run(LOOK_S)
+    assert len(world.serving()) == 40
 
 
 def test_a_leaving_node_is_reclaimed_when_load_rises():
@@ -131,7 +163,7 @@ def test_a_leaving_node_is_reclaimed_when_load_rises():
     while world.next_plan().verdict is not Verdict.SHRINKS:
         pass
     world.load = 1.5
-    verdicts = [world.next_plan().verdict for _ in range(5)]
+    verdicts = [world.next_plan().verdict for _ in range(6)]
     assert verdicts[-1] is Verdict.ENOUGH
     assert Verdict.TAKES_BACK in verdicts
     assert Verdict.GROWS not in verdicts
@@ -270,7 +302,7 @@ def test_a_node_that_ray_keeps_serves_again_and_its_group_is_left_alone():
         for name, node in world.nodes.items():
             if node.standing is Standing.LEAVING:
                 world.stand(name, Standing.LEFT)
-    steps = [(plan.verdict, plan.node) for plan in plans if plan.node]
+    steps = [(plan.verdict, name) for plan in plans for name in plan.nodes]
     assert steps == [
         (Verdict.SHRINKS, "n1"),
         (Verdict.SHRINKS, "n2"),
@@ -325,6 +357,25 @@ def test_size_falls_to_the_peak_demand_within_the_window():
     told.tell(2, 200)
     told.tell(3, 5)
     assert told.tell(2, 110)[-1] == 3
+
+
+def test_a_load_that_falls_gradually_in_the_reports_gives_one_step():
+    told = Told(20)
+    seen = told.tell(20, 10) + told.tell(12, 20) + told.tell(8, 20) + told.tell(6, 20) + told.tell(5, 400)
+    assert set(seen) == {20, 5}
+
+
+@pytest.mark.parametrize(("dip_s", "delay_s"), [(100, 300), (200, 400), (600, 900), (1000, 300)])
+def test_nodes_stay_longer_after_the_load_has_returned(dip_s, delay_s):
+    told = Told(8)
+    told.tell(8, 60), told.tell(3, dip_s), told.tell(8, 60)
+    assert told.tell(3, 1000).index(3) * 5 == pytest.approx(delay_s, abs=30)
+
+
+def test_a_dip_is_forgotten():
+    told = Told(8)
+    told.tell(8, 60), told.tell(3, 600), told.tell(8, 5500)
+    assert told.tell(3, 1000).index(3) * 5 == 300
 
 
 def test_a_blip_changes_nothing():

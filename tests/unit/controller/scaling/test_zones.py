@@ -40,7 +40,8 @@ class Cluster:
             self.now_s += 60
             plan = self.sizer.next_plan(self.now_s, self.view(loads), self.goals)
             if plan.verdict is Verdict.SHRINKS:
-                del self.zones[int(plan.node)]
+                for name in plan.nodes:
+                    del self.zones[int(name)]
             elif plan.request.new_nodes:
                 for launch in ResourceDemandScheduler().schedule(self.request(plan.request.new_nodes)).to_launch:
                     for _ in range(launch.count):
