@@ -255,7 +255,7 @@ image: ## Build the image, and check that it loads its compiled modules; IMAGE=.
 
 BENCHMARKS := kafka failover node-loss limits requests s3 zones produce-paths produce-cost traffic cpu moves links promotions \
   return aged branch scale members planner client-settings model-stream registry floods quiet-partitions many-nodes \
-  elasticity clients-follow scale-out lab-accuracy tables upserts wal-classes fleet
+  elasticity policies clients-follow scale-out lab-accuracy tables upserts wal-classes fleet
 
 # A benchmark is the module of its name in bench/, except for these.
 BENCH_       := bench
