@@ -64,7 +64,8 @@ def merge_duplicates(samples: Samples, how: str | None, lacks_seconds: bool, not
     elif how is None:
         raise TraceError(
             "the series already has another value at this time: add --set trace.duplicates=sum or "
-            "trace.duplicates=mean, or set trace.time_zone if the clocks went back.",
+            "trace.duplicates=mean. If the clocks went back, set trace.time_zone instead, and if each row is a "
+            "request, trace.unit=B/interval.",
             int(samples.rows[1:][conflicts].min()),
         )
     sums = np.add.reduceat(samples.values, starts)
@@ -131,6 +132,22 @@ def log_step_ms(samples: Samples, step_ms: int) -> int:
 
 def repeated_share(samples: Samples) -> float:
     return float(np.mean(samples.continues & (np.diff(samples.ms) == 0)))
+
+
+def repeats_are_copies(samples: Samples) -> bool:
+    """Return whether values usually change between times but never at one time, as when two exports overlap."""
+    changes, is_repeat = samples.continues & (abs(np.diff(samples.values)) > 0), np.diff(samples.ms) == 0
+    return bool(changes[samples.continues & ~is_repeat].mean() > 0.5 and not changes[is_repeat].any())
+
+
+def hold(samples: Samples, periods_ms: NDArray[np.int64], step_ms: int) -> None:
+    """Repeat each sample at every step of its series' period, but not beyond the next sample or the last time."""
+    end_ms = samples.ms.max() + step_ms
+    next_ms = np.r_[np.where(samples.continues, samples.ms[1:], end_ms), end_ms]
+    counts = (np.minimum(periods_ms[samples.series], next_ms - samples.ms) // step_ms).clip(1)
+    check_size(int(counts.sum()), VALUES_MAX, "values")
+    samples.keep(np.repeat(np.arange(len(counts)), counts))
+    samples.ms += (np.arange(len(samples.ms)) - np.repeat(counts.cumsum() - counts, counts)) * step_ms
 
 
 def totals_on_grid(

@@ -54,6 +54,8 @@ def split_series(
             )
     headings = [column.heading for column in columns]
     notes.append(f"These columns tell the series apart: {quoted(*headings)}.")
+    if not _differ_at_one_time(samples):
+        notes.append("These series have equal values: if they are copies of each other, set trace.duplicates=mean.")
     has_names = has_topics or len({key.name for key in keys}) > 1 or "topic" in labels_in(keys[0].name)
     found = []
     for at in firsts:
@@ -66,8 +68,12 @@ def split_series(
 
 def _has_parallel_series(samples: Samples) -> bool:
     """Return whether times repeat, other than in a few rows that were exported twice."""
+    return bool(_repeats(samples.series.astype(np.int64), samples.ms)[1].mean() > 1 / 3) or _differ_at_one_time(samples)
+
+
+def _differ_at_one_time(samples: Samples) -> bool:
     order, repeats = _repeats(samples.series.astype(np.int64), samples.ms)
-    return bool(repeats.mean() > 1 / 3 or (abs(np.diff(samples.values[order]))[repeats] > 0).any())
+    return bool((abs(np.diff(samples.values[order]))[repeats] > 0).any())
 
 
 def _repeats(series: NDArray[np.int64], ms: NDArray[np.int64]) -> tuple[NDArray[np.intp], NDArray[np.bool_]]:

@@ -2,6 +2,7 @@
 
 from copy import copy
 from itertools import chain
+from math import gcd
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -121,7 +122,7 @@ class _Reader:
     def _keys(self, samples: Samples, cells: Cells, layout: Layout) -> list[SeriesKey]:
         keys = cells.series()
         used: list[str] = []
-        if self._options.duplicates is None:
+        if self._options.duplicates is None and not self._metrics:
             keys, used = split_series(samples, keys, cells.take_texts(), layout.lists_topics, self._notes)
         series_of(keys, {at for at, key in enumerate(keys) if not key.name}, [])  # a wrong name explains later errors
         if ignored := [heading for at in layout.unused if (heading := self._table.headings[at]) not in used]:
@@ -144,7 +145,9 @@ class _Reader:
         step_ms = grid.step_ms_of(samples, len(names))
         are_totals = {unit.period_s for unit in kind.units} == {PER_INTERVAL} and self._options.values != "counters"
         is_log = are_totals and not grid.has_one_total_per_step(samples, step_ms)
-        if are_totals and not is_log and grid.repeated_share(samples) > 0.1:
+        has_repeats = are_totals and grid.repeated_share(samples) > 0.1
+        has_copies = has_repeats and duplicates is None and grid.repeats_are_copies(samples)
+        if has_repeats and not is_log and not has_copies:
             if duplicates is None:
                 raise TraceError(
                     "it has several totals for one time: add --set trace.duplicates=sum, or trace.duplicates=mean if "
@@ -157,17 +160,27 @@ class _Reader:
         if not samples.values.any():
             raise TraceError("all its rates are zero or empty: use a period with traffic.")
         if is_log:
-            step_ms, duplicates = grid.log_step_ms(samples, step_ms), duplicates or "sum"
+            step_ms, duplicates = grid.log_step_ms(samples, step_ms), None if has_copies else duplicates or "sum"
         grid.merge_duplicates(samples, duplicates, lacks_seconds and not layout.unused, notes)
         if is_log:
             rates = grid.totals_on_grid(samples, len(names), step_ms, gaps, notes)
             _check_plausible(rates.max(), None)
         else:
             self._to_rates(samples, kind, step_ms)
-            if gaps is None and any(column.is_total for column in self._metrics):
-                gaps = "zero"  # CloudWatch has no sum for a period without traffic
+            if any(column.is_total for column in self._metrics):
+                gaps = gaps or "zero"  # CloudWatch has no sum for a period without traffic
+                step_ms = self._hold_sums(samples, step_ms)
             rates = grid.on_grid(samples, blanks if layout.lists_topics else None, names, step_ms, gaps, notes)
         return int(samples.ms.min()), step_ms, rates
+
+    def _hold_sums(self, samples: Samples, step_ms: int) -> int:
+        """Let each of CloudWatch's sums last for its own period, whatever the rows' interval, and return the step."""
+        if self._unit and self._unit.period_s is not None:
+            return step_ms
+        periods_ms = [1000 * column.period_s for column in self._metrics]
+        step_ms = gcd(step_ms, *periods_ms)
+        grid.hold(samples, np.array(periods_ms), step_ms)
+        return step_ms
 
     def _samples(self, cells: Cells, time_heading: str) -> tuple[Samples, Times]:
         time_ids, series_ids, rows = cells.take_ids()

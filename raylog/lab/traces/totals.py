@@ -89,12 +89,16 @@ def _odd_names(names: Sequence[str], among: list[int]) -> set[int]:
 
 
 def _parts_of(total: Rates, others: Rates, tolerance: float) -> Rates | None:
-    """Return the columns of ``others`` that add up to ``total``. A few steps may differ, for example around a gap."""
+    """Return the columns of ``others`` that add up to ``total``, at the steps where they do.
+
+    A few steps may differ, for example around a gap. They are left out, because they are no evidence of a total.
+    """
     for parts in _selections(total, others):
         added = parts.sum(axis=1)
         larger = np.maximum(total, added)
-        if np.mean((abs(total - added) <= tolerance * larger)[larger > 0]) >= 0.9:
-            return parts
+        matches = abs(total - added) <= tolerance * larger
+        if np.mean(matches[larger > 0]) >= 0.9 and (parts is others or _vary_independently(parts[matches])):
+            return parts[matches]
     return None
 
 
@@ -104,7 +108,7 @@ def _selections(total: Rates, others: Rates) -> Iterator[Rates]:
     if 2 < count <= min(_FITTED_SERIES_MAX, steps / 2):
         # A total of only some series, such as one cluster's, has a weight of 1 for each of them in a linear fit.
         parts = others[:, np.linalg.lstsq(others, total, rcond=None)[0] > 0.5]
-        if parts.shape[1] > 1 and _vary_independently(parts):
+        if parts.shape[1] > 1:
             yield parts
 
 

@@ -209,3 +209,51 @@ def test_the_summary(read):
         "It has 4 topics, of which the largest on average are b (19.1 MiB/s), d (3,906 KiB/s), c (1,953 KiB/s).",
         "Its mean rate is 25.7 MiB/s (27.0 MB/s), and its peak 36.2 MiB/s (38.0 MB/s).",
     ]
+
+
+@pytest.mark.parametrize("unrelated", [{}, {"other": B / 4}])
+@pytest.mark.parametrize("exception", [0, 100])
+def test_a_brief_change_does_not_turn_a_steady_topic_into_a_total(read, exception, unrelated):
+    series = {"orders": [30] * 30, "clicks": [20] * 28 + [exception] * 2, "logs": [10] * 30} | unrelated
+    assert means(read(grafana(series))).keys() == series.keys()
+
+
+@pytest.mark.parametrize("late_s", [0, 7])
+def test_overlapping_exports_of_totals_count_once(read, late_s):
+    rows = [[at(n + late_s / 60 * (n % 4)), A[n]] for n in [*range(20), *range(10, 30)]]
+    trace = read([["time", "bytes"], *rows], unit="B/interval")
+    assert trace.rates.sum() * trace.step_s == pytest.approx(A.sum())
+
+
+def test_requests_of_one_size_may_or_may_not_be_copies(read):
+    with pytest.raises(InvalidError, match="several totals"):
+        read([["time", "bytes"], *([at(n // 2), 1000] for n in range(20)), [at(10), 5]], unit="B/interval")
+
+
+def test_series_with_equal_values_may_be_copies(read):
+    def rows(factor):
+        cells = [[at(n), "a", name, own * A[n]] for n in range(30) for name, own in (("x", 1), ("y", factor))]
+        return [["time", "topic", "replica", "value"], *cells]
+
+    assert "trace.duplicates=mean" in " ".join(read(rows(1)).notes)
+    assert "trace.duplicates=mean" not in " ".join(read(rows(2)).notes)
+    assert means(read(rows(1), duplicates="mean")) == pytest.approx({"a": A.mean()})
+
+
+def test_sums_that_are_rarer_than_their_period_keep_their_bytes(read):
+    trace = read(cloudwatch((KINESIS.format("IncomingBytes Sum 60"), "s", 600), minutes=5))
+    assert trace.rates.sum() * trace.step_s == pytest.approx(4 * 600)
+
+
+@pytest.mark.parametrize("start", [None, "5min"])
+def test_sums_with_different_periods(read, start):
+    source = "us-east-1:AWS/Kinesis StreamName:{} IncomingBytes Sum {}"
+    head = cloudwatch((source.format("a", 60), "a", 0), (source.format("b", 300), "b", 0))[:5]
+    rows = [[at(n, "%Y/%m/%d %T"), 60, "" if n % 5 else 3000] for n in range(15)]
+    assert read(head + rows, from_=start).rates.tolist() == [[1, 10]] * (10 if start else 15)
+
+
+@pytest.mark.parametrize(("start", "end"), [("18:00", "23:00"), ("16:00Z", "21:00Z"), ("02:00+10:00", "17:00-04:00")])
+def test_times_of_day_with_their_own_zone_in_summer(read, start, end):
+    rows = [["time", "bytes_per_s"], *([f"2026-07-0{1 + n // 24} {n % 24}:00", 1 + n] for n in range(48))]
+    assert read(rows, from_=start, to=end, time_zone="Europe/Berlin").rates[:, 0].tolist() == [19, 20, 21, 22, 23]
