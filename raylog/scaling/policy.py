@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from itertools import takewhile
-from math import inf
+from math import ceil, inf
 from typing import Final, Protocol
 
 _RECENT: Final = 0.75
@@ -112,7 +112,7 @@ class Window:
         while self._needs[0][0] < now_s - max(up_s, delay_s_max):
             self._needs.popleft()
         lasting = min(self._since(now_s - up_s))
-        dip_s = self._dips.longest_s(now_s, lasting, delay_s_max)
+        dip_s = self._dips.longest_s(now_s, ceil(lasting), delay_s_max)
         delay_s = min(max(down_s, _DIP_FACTOR * dip_s), delay_s_max)
         if lasting > present:
             return need

@@ -102,3 +102,10 @@ async def test_a_failing_policy_is_retried_with_back_off_and_shown_until_it_reco
     assert [later - earlier for earlier, later in pairwise(calls)] == [10, 20, 40, 80, 160, 320, 600, 600]
     assert registry.get_sample_value("raylog_controller_scaling_policy_failing") == 0
     assert supervisor.describe().items() >= {"proposed": 7, "failing": False, "failures": 8}.items()
+
+
+def test_the_default_policy_smooths_a_fractional_need():
+    policy = DefaultPolicy()
+    needs = [7.5] * 5 + [2.5] * 70
+    sizes = [policy.decide(Observation(monotonic_s=5 * n, needed=need)) for n, need in enumerate(needs)]
+    assert (max(sizes), sizes[-1]) == (7.5, 2.5)
