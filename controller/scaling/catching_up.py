@@ -12,7 +12,7 @@ from typing import Final
 
 from raylog.model.load import SATURATED
 
-_OVERLOADED: Final = 1.1
+_OVERLOADED: Final = 1.02
 """Saturation alone gives a utilisation of 1. Above this, the producers' timestamps show that they fall behind."""
 _PERIOD_S: Final = 480.0
 _AFTERMATH_S: Final = 90.0
@@ -23,6 +23,8 @@ class CatchingUp:
     def __init__(self) -> None:
         self._demands: deque[tuple[float, float]] = deque()
         """The time and the demand of the samples since an overload began. Empty once its backlog has been sent."""
+        self._shown = 0.0
+        """The highest demand that timestamps have shown during that overload."""
         self._overloaded_s = self._saturated_s = 0.0
 
     def lasting_share(self, now_s: float, demand: float, *, use: float, busiest: float) -> float:
@@ -31,7 +33,7 @@ class CatchingUp:
         ``use`` is the mean utilisation of the busiest resource, and ``busiest`` that of the busiest node's gateways.
         """
         if use > _OVERLOADED:
-            self._overloaded_s = now_s
+            self._overloaded_s, self._shown = now_s, max(demand, self._shown if self._demands else 0.0)
         elif not self._demands:
             return 1.0
         if max(use, busiest) >= SATURATED:
@@ -39,11 +41,11 @@ class CatchingUp:
         self._demands.append((now_s, demand))
         while self._demands[0][0] < now_s - _PERIOD_S:
             self._demands.popleft()
-        mean = self._mean()
-        has_settled = demand <= mean and now_s - self._overloaded_s > _PERIOD_S  # a hot gateway may stay saturated
+        lasting = max(self._mean(), self._shown)
+        has_settled = demand <= lasting and now_s - self._overloaded_s > _PERIOD_S  # a hot gateway may stay saturated
         if has_settled or now_s - self._saturated_s > _AFTERMATH_S:
             self._demands.clear()
-        return 1.0 if use > _OVERLOADED or demand <= mean else mean / demand
+        return 1.0 if demand <= lasting else lasting / demand
 
     def _mean(self) -> float:
         """Weight the samples by time, because they are more frequent while drained nodes return."""

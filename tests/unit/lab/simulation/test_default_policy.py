@@ -25,6 +25,13 @@ def test_a_step_buys_at_most_a_fifth_more_nodes_than_it_needs(tmp_path, ramp, se
     assert result.summary.overloaded_s <= 240
 
 
+def test_a_ramp_that_outlasts_the_producers_buffers_gets_further_nodes_in_time(tmp_path):
+    (path := tmp_path / "step.yaml").write_text(STEP)
+    ramp = {"load.0.rate": "120MiB/s", "load.0.peak": "720MiB/s", "load.0.from": "2min", "load.0.ramp": "2min"}
+    sizes = {"cluster.nodes": 3, "raylog.scaling.nodes.min": 3, "raylog.scaling.nodes.max": 40}
+    assert simulate(path, seed=1, settings=ramp | sizes).summary.overloaded_s <= 330, "two boots"
+
+
 def test_the_flash_sale_is_cheap_and_the_cluster_shrinks_without_growing_again():
     result = simulate("flash-sale", seed=1)
     assert result.summary.node_hours <= 17
