@@ -71,7 +71,7 @@ def audit(settings):
 
 def load(settings):
     """Records from another zone go through the bucket, and are no load for a leader. With a producer in each zone, the
-    leaders receive half of the bytes wherever the partitions are: 2.3 MiB/s."""
+    leaders receive at least half of the 4.6 MiB/s, wherever the partitions are."""
     create_topic(settings, "load")
     producers = [Producer(settings | {"linger.ms": 100, "client.id": f"load,zone={zone}"}) for zone in ZONES]
     due_s = time.monotonic()

@@ -14,8 +14,8 @@ brokers:
   maxPerZone: 2
   resources:
     requests: {cpu: 300m, memory: 1Gi}
-# A leader is planned for 0.43 MiB/s, so client.py's light load needs all four brokers. Its end is noticed soon.
+# client.py's light load needs all four brokers on either produce path, but overloads none. Its end is noticed soon.
 config:
   limits:
-    balance: {leader_bytes_max: 1048576}
+    balance: {leader_bytes_max: 1750000}
     scaling: {up_s: 10, down_s: 30}
