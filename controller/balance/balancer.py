@@ -128,7 +128,14 @@ class Balancer:
         capacity = float(self._limits.leader_bytes_max)
         is_live, is_suspended = self._leaders.watch.is_live, self._leaders.is_suspended
         seen = observe(
-            state, self._context.rules, self._leader_loads, is_live, is_suspended, capacity=capacity, asked=asked
+            state,
+            self._context.rules,
+            self._leader_loads,
+            is_live,
+            is_suspended,
+            capacity=capacity,
+            saturated_nodes=self._saturated_nodes(),
+            asked=asked,
         )
         began_s = self._clock.monotonic()
         computed = await asyncio.get_running_loop().run_in_executor(None, _plan_from_snapshot, seen, self._goals())
@@ -194,6 +201,10 @@ class Balancer:
         if any(one.demand >= SATURATED or one.weight > self._limits.leader_bytes_max for one in self._reports()):
             return True
         return any(one.demand >= SATURATED for loads in self._gateways.loads().values() for one in loads)
+
+    def _saturated_nodes(self) -> set[str]:
+        by_node = self._gateways.loads()
+        return {node for node, loads in by_node.items() if loads and all(one.demand >= SATURATED for one in loads)}
 
     def _goals(self) -> Goals:
         load_min = float(self._limits.move_bytes_min)

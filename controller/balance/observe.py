@@ -5,7 +5,7 @@ leader, and only counts the others. ``observe`` makes shallow copies on the even
 thread.
 """
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import chain, islice
 from typing import NamedTuple
@@ -46,6 +46,7 @@ def observe(
     is_suspended: Callable[[LeaderId], bool],
     *,
     capacity: float,
+    saturated_nodes: Container[str] = (),
     asked: PartitionName | None = None,
 ) -> Observed:
     """Capture the current leaders, topics and loads as input for planning partition moves.
@@ -69,6 +70,7 @@ def observe(
             is_measured=is_idle
             or leader_loads.of(leader.endpoint) is not None
             or leader_loads.are_carried(led[leader_id]),
+            has_saturated_gateways=leader.node in saturated_nodes,
         )
         leaders.append(view)
     notable = list(_unsettled_or_constrained(state, leaders))

@@ -45,6 +45,8 @@ class LeaderView:
     standing: Standing = Standing.OPEN
     is_measured: bool = True
     """Whether the loads of its partitions are known. A leader that has just started has not reported yet."""
+    has_saturated_gateways: bool = False
+    """Whether all gateways of its node are saturated, so that it may receive less load than clients offer."""
     unlisted: int = 0
     """The number of its partitions that ``ClusterView.partitions`` omits. They have no load and need not move."""
 

@@ -274,6 +274,8 @@ class _Pool:
     def _is_load_out_of_band(self, leader: int) -> bool:
         """Return whether the leader's load is far enough from the mean, or over capacity, to trigger balancing."""
         use, excess = self.state.use(leader), self._excess_load(leader)
+        if excess < 0 and self._is_held_back(leader):
+            return False
         is_out = abs(use - self.mean) > self.goals.band * self.mean or (use > 1 and excess > 0)
         return is_out and abs(excess) > self.goals.load_min
 
@@ -283,7 +285,12 @@ class _Pool:
 
     def _is_underloaded(self, leader: int) -> bool:
         is_below = self.state.use(leader) < self.mean * (1 - self.goals.band / 2)
-        return is_below and -self._excess_load(leader) > self.goals.load_min
+        return is_below and -self._excess_load(leader) > self.goals.load_min and not self._is_held_back(leader)
+
+    def _is_held_back(self, leader: int) -> bool:
+        """Return whether the leader has its share of the partitions, and saturated gateways limit its load. More
+        partitions would not raise that load, so they would keep moving to it."""
+        return self.state.leaders[leader].has_saturated_gateways and self._excess_count(leader) >= 0
 
     def _choose_partition(self, source: int, target: int, places: list[int]) -> int | None:
         """Choose which partition to move from the leader ``source`` to the less utilised ``target``, or return None if

@@ -66,6 +66,14 @@ def test_leaders_within_the_band_are_left_alone():
     assert stay(cluster, made, 1) is Stay.BALANCED
 
 
+@pytest.mark.parametrize(("saturated", "partitions", "moves"), [(False, 20, True), (True, 20, False), (True, 5, True)])
+def test_a_leader_with_its_share_of_partitions_behind_saturated_gateways_attracts_no_more(saturated, partitions, moves):
+    busy = [led(n, 1 + n % 3, 2.5) for n in range(60)]
+    slow = [led(60 + n, 4, 34 / partitions) for n in range(partitions)]
+    leaders = [leader(1), leader(2), leader(3), leader(4, has_saturated_gateways=saturated)]
+    assert bool(plan(view(leaders, busy + slow), GOALS).moves) == moves
+
+
 def test_a_negligible_imbalance_causes_no_moves():
     made = plan(view([leader(1), leader(2)], [led(0, 1, 0.04), led(1, 1, 0.04)]), GOALS)
     assert not made.moves and verdicts(made) == {"file": Verdict.BALANCED}
