@@ -16,8 +16,8 @@ from raylog.model.limits.controller import stretch
 
 SILENT_S_MAX: Final = 5.0
 """A gateway whose report is overdue by this long has exited or hangs, and no longer delays the others."""
-START_S: Final = 3.0
-"""The time that gateways get to find a new controller."""
+START_S: Final = 1.0 + SILENT_S_MAX
+"""The time that gateways get to find a new controller: a pause after a failed call, and then the usual silence."""
 _SILENT_CALLS: Final = 4
 """Silence counts only once another gateway has made this many calls, because the controller itself may be slow."""
 

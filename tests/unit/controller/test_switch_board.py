@@ -55,6 +55,13 @@ def test_a_new_controller_waits_for_unknown_gateways_but_not_for_lost_nodes():
     assert cluster.grants()
 
 
+def test_a_new_controller_waits_as_long_for_an_unknown_gateway_as_for_a_silent_one():
+    (cluster := Cluster(now_s=0)).board = SwitchBoard(20, 0)
+    cluster.now_s = SILENT_S_MAX + 0.5  # its last call has failed, so it has paused before this one
+    assert not cluster.grants(calls=8)
+    assert cluster.sync("old").waits == (WAIT,)
+
+
 def test_a_client_is_paused_until_every_gateway_knows_that_its_cut_has_ended():
     cluster = Cluster()
     for _ in range(2):
