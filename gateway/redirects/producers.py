@@ -79,6 +79,7 @@ class ProducerTracker:
 
         ``is_first`` means that its sequence number shows that no batch precedes it.
         """
+        self.catch_up(now_s)
         partition = self._find(name, batch.index)
         if partition is None:
             if self._size >= _PARTITIONS_MAX:
@@ -121,15 +122,28 @@ class ProducerTracker:
         if (partition := self._find(name, number)) is not None and not partition.was_drained:
             partition.is_expected = partition.was_drained = True
 
+    def catch_up(self, now_s: float) -> None:
+        """Follow the current table before the producer acts on it, if the producer's order depends on that."""
+        if self._order is None or self._version == self._placement.routes.table.version:
+            return
+        changed = self._placement.changed_since(self._version)
+        if changed is None or changed:
+            self.follow_routes(changed, now_s)
+        self._version = self._placement.routes.table.version
+
     def follow_routes(self, changed: Changed | None, now_s: float) -> int:
         """Look up the brokers of the ``changed`` partitions again, and return how many this connection writes."""
         if self._order is not None:
             self._order.note_routing_change(self._version)
-        count, self._version = 0, self._placement.routes.table.version
+        count, previous, self._version = 0, self._version, self._placement.routes.table.version
+        may_miss_return = self._order is not None and self._version > previous + 1
         for name in self._topics if changed is None else [name for name in changed if name in self._topics]:
             partitions, zone = self._topics[name], self._zone()
             for number in affected(partitions, changed, name):
-                self._locate(name, number, partitions[number], zone, now_s)
+                partition = partitions[number]
+                self._locate(name, number, partition, zone, now_s)
+                if may_miss_return and self._placement.has_returned((name, number), (zone, self._is_pinned), previous):
+                    partition.is_expected, partition.was_drained = True, False
                 count += 1
         return count
 

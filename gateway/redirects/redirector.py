@@ -147,6 +147,11 @@ class Redirector:
                 return
             await self._shared.clock.sleep(_PAUSE_POLL_S)
 
+    def note_metadata(self) -> None:
+        """Note that the client is about to see the current table. The requests that have arrived so far precede it."""
+        if self._producer is not None:
+            self._producer.catch_up(self._shared.clock.monotonic())
+
     def note_batch_limit(self, size_bytes: int) -> None:
         """Note the ``max.message.bytes`` of a topic that the connection writes."""
         if size_bytes < _FULL_BATCH_BYTES and self._ordered is not None:

@@ -205,3 +205,38 @@ async def test_a_move_that_the_producer_has_followed_leaves_no_doubt_about_the_n
     gateway.write(1011, producer_id=-1)
     (wait,) = [wait for wait in (await gateway.report()).waits if wait.is_stray]
     assert (wait.earlier_move < wait.followed) != has_backlog
+
+
+@pytest.mark.parametrize("has_followed", [False, True])
+@pytest.mark.parametrize("leader_ids", [[1], [1, 2]])
+def test_a_partition_that_has_just_returned_is_held(leader_ids, has_followed):
+    (gateway := Gateway(JAVA, 1)).write(1000, producer_id=-1)
+    gateway.redirector._connection.unread_bytes = 0
+    gateway.move(1001, 2)
+    if has_followed:
+        gateway.redirector.note_metadata()
+    gateway.move(1002, *leader_ids)
+    gateway.write(1002, producer_id=-1)
+    assert gateway.sender.hold.call_count == 1
+
+
+def test_a_partition_that_has_stayed_through_several_tables_is_not_held():
+    (gateway := Gateway(JAVA, 1)).write(1000, producer_id=-1)
+    gateway.redirector._connection.unread_bytes = 0
+    for log_epoch in (2, 3):
+        gateway.route(1, leaders=LEADERS | {1: replace(LEADERS[1], log_epoch=log_epoch)})
+        gateway.shared.placement.observe()
+    gateway.write(1002, producer_id=-1)
+    assert not gateway.sender.hold.called
+
+
+async def test_requests_that_follow_a_metadata_response_do_not_count_as_a_backlog():
+    (gateway := Gateway(JAVA, 1)).write(1000, producer_id=-1)
+    connection = gateway.redirector._connection
+    connection.request_bytes, connection.unread_bytes = 100, 0
+    gateway.move(1001, 2, 1)
+    gateway.redirector.note_metadata()
+    connection.request_bytes, connection.unread_bytes = 200, 100
+    gateway.write(1001, producer_id=-1)
+    (wait,) = (await gateway.report()).waits
+    assert wait.advertised == gateway.routes.table.version
