@@ -81,7 +81,8 @@ class Redirects:
         version, cleaned_s = routes.table.version, clock.monotonic()
         while True:
             await routes.newer_than(version, SETTLE_S)
-            changed, version, now_s = self.placement.changed_since(version), routes.table.version, clock.monotonic()
+            previous, version, now_s = version, routes.table.version, clock.monotonic()
+            changed = self.placement.changed_since(previous)
             if self.placement.take_outage_change():
                 changed = None
             cleans, steps = now_s - cleaned_s >= _UNWRITTEN_S_MAX, 0
@@ -92,6 +93,8 @@ class Redirects:
                 if steps >= _STEP:
                     steps = 0
                     await clock.sleep(0)
+                    if changed is not None:  # the other trackers will count as following a table that has arrived now
+                        changed = self.placement.changed_since(previous)
             cleaned_s = now_s if cleans else cleaned_s
             await clock.sleep(_FOLLOW_GAP_S)
 

@@ -328,7 +328,10 @@ class Desk:
             is_consumer=False,
             earlier_responses_sent=AsyncMock(),
             redirector=SimpleNamespace(
-                hides_leaders=lambda **_: False, await_leaders=AsyncMock(), note_software=lambda _: None
+                hides_leaders=lambda **_: False,
+                await_leaders=AsyncMock(),
+                note_software=lambda _: None,
+                note_metadata=lambda: None,
             ),
             zone=None,
         )

@@ -240,3 +240,28 @@ async def test_requests_that_follow_a_metadata_response_do_not_count_as_a_backlo
     gateway.write(1001, producer_id=-1)
     (wait,) = (await gateway.report()).waits
     assert wait.advertised == gateway.routes.table.version
+
+
+async def test_a_table_that_arrives_while_the_trackers_are_updated_is_not_skipped():
+    gateway = Gateway(JAVA, 2)
+    gateway.shared.producers[Mock(follow_routes=lambda *_: 1_000_000)] = None
+    gateway.write(599, producer_id=-1)
+    gateway.redirector._connection.unread_bytes = 0
+    other = replace(gateway.routes.table.topics["events"], name="other", topic_id=UUID(int=2))
+
+    async def create_a_topic(*_):
+        gateway.route(2, topics={**gateway.routes.table.topics, "other": other})
+
+    async def move_during_the_pass(seconds):
+        if seconds:
+            raise EOFError
+        gateway.route(1)
+
+    with (
+        patch.object(gateway.routes, "newer_than", create_a_topic),
+        patch.object(gateway.shared.clock, "sleep", move_during_the_pass),
+        pytest.raises(EOFError),
+    ):
+        await gateway.shared.run()
+    gateway.write(599, producer_id=-1)
+    assert gateway.sender.hold.call_count == 2
