@@ -15,13 +15,15 @@ from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 PARTITIONS = 6
+LOAD_PARTITIONS = 12
+"""Three for each leader. With six, two leaders would get a third of the load each, which nearly saturates them."""
 ZONES = ("zone-a", "zone-b")
 ACKNOWLEDGED = Path("acknowledged.json")
 
 
-def create_topic(settings, topic):
+def create_topic(settings, topic, partitions=PARTITIONS):
     admin = AdminClient(settings)
-    admin.create_topics([NewTopic(topic, PARTITIONS)], request_timeout=120)[topic].result()
+    admin.create_topics([NewTopic(topic, partitions)], request_timeout=120)[topic].result()
 
 
 def write(settings):
@@ -72,13 +74,13 @@ def audit(settings):
 def load(settings):
     """Records from another zone go through the bucket, and are no load for a leader. With a producer in each zone, the
     leaders receive at least half of the 4.6 MiB/s, wherever the partitions are."""
-    create_topic(settings, "load")
+    create_topic(settings, "load", LOAD_PARTITIONS)
     producers = [Producer(settings | {"linger.ms": 100, "client.id": f"load,zone={zone}"}) for zone in ZONES]
     due_s = time.monotonic()
     while not Path("calm").exists():
         for producer in producers:
-            for partition in range(PARTITIONS):
-                producer.produce("load", bytes(100_000), partition=partition)
+            for partition in range(LOAD_PARTITIONS):
+                producer.produce("load", bytes(50_000), partition=partition)
             producer.poll(0)
         due_s += 0.25
         time.sleep(max(0.0, due_s - time.monotonic()))
