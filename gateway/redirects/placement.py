@@ -101,13 +101,13 @@ class Placement:
         changes = self.changes(partition, audience)
         return any(at_s >= since_s and previous in (None, self._own.broker_id) for at_s, previous, _ in changes)
 
-    def has_returned(self, partition: TopicAndIndex, audience: Audience, version: int) -> bool:
+    def has_returned(self, partition: TopicAndIndex, audience: Audience, version: int, *, is_stray: bool) -> bool:
         """Return whether a change since a routing version has brought a partition here, also if it has left again."""
         later = [one for one in self.changes(partition, audience) if one.version >= version]
         later.sort(key=lambda one: one.version)
         if any(one.previous in (None, self._own.broker_id) for one in later[1:]):
             return True
-        return bool(later) and self.other_broker(*partition, audience[0], is_pinned=audience[1]) is None
+        return bool(later) and not is_stray
 
     def last_advertised(self, changes: Collection[Change], version: int, *, is_stray: bool) -> int:
         """Return the last routing version up to ``version`` that advertised this broker for a partition, or 0."""

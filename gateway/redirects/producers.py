@@ -6,7 +6,7 @@ from typing import Final, Protocol
 from raylog.gateway.broker.redirect_backoff import RedirectBackoff
 from raylog.gateway.producers.delivery import Batch
 from raylog.gateway.redirects.libraries import Means
-from raylog.gateway.redirects.placement import SETTLE_S, Changed, Placement, affected
+from raylog.gateway.redirects.placement import SETTLE_S, Placement, affected
 from raylog.model.broker_switches import TopicAndIndex
 
 _PARTITIONS_MAX: Final = 20_000
@@ -124,25 +124,26 @@ class ProducerTracker:
 
     def catch_up(self, now_s: float) -> None:
         """Follow the current table before the producer acts on it, if the producer's order depends on that."""
-        if self._order is None or self._version == self._placement.routes.table.version:
-            return
-        changed = self._placement.changed_since(self._version)
-        if changed is None or changed:
-            self.follow_routes(changed, now_s)
-        self._version = self._placement.routes.table.version
-
-    def follow_routes(self, changed: Changed | None, now_s: float) -> int:
-        """Look up the brokers of the ``changed`` partitions again, and return how many this connection writes."""
         if self._order is not None:
-            self._order.note_routing_change(self._version)
+            self.follow_routes(now_s)
+
+    def follow_routes(self, now_s: float, *, after_outage: bool = False) -> int:
+        """Look up the partitions again whose brokers may have changed since the last call, and return their number."""
         count, previous, self._version = 0, self._version, self._placement.routes.table.version
+        if previous == self._version and not after_outage:
+            return 0
+        changed = None if after_outage else self._placement.changed_since(previous)
+        if self._order is not None and (changed is None or changed):
+            self._order.note_routing_change(previous)
         may_miss_return = self._order is not None and self._version > previous + 1
         for name in self._topics if changed is None else [name for name in changed if name in self._topics]:
             partitions, zone = self._topics[name], self._zone()
             for number in affected(partitions, changed, name):
                 partition = partitions[number]
                 self._locate(name, number, partition, zone, now_s)
-                if may_miss_return and self._placement.has_returned((name, number), (zone, self._is_pinned), previous):
+                if may_miss_return and self._placement.has_returned(
+                    (name, number), (zone, self._is_pinned), previous, is_stray=partition.backoff is not None
+                ):
                     partition.is_expected, partition.was_drained = True, False
                 count += 1
         return count

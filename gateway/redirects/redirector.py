@@ -82,19 +82,16 @@ class Redirects:
         while True:
             await routes.newer_than(version, SETTLE_S)
             previous, version, now_s = version, routes.table.version, clock.monotonic()
-            changed = self.placement.changed_since(previous)
-            if self.placement.take_outage_change():
-                changed = None
+            self.placement.observe()
+            after_outage = self.placement.take_outage_change()
             cleans, steps = now_s - cleaned_s >= _UNWRITTEN_S_MAX, 0
-            for tracker in list(self.producers) if cleans or changed is None or changed else ():
+            for tracker in list(self.producers) if cleans or after_outage or version != previous else ():
                 if tracker in self.producers:
                     steps += tracker.forget_unwritten(cleaned_s) if cleans else 1
-                    steps += tracker.follow_routes(changed, now_s)
+                    steps += tracker.follow_routes(now_s, after_outage=after_outage)
                 if steps >= _STEP:
                     steps = 0
                     await clock.sleep(0)
-                    if changed is not None:  # the other trackers will count as following a table that has arrived now
-                        changed = self.placement.changed_since(previous)
             cleaned_s = now_s if cleans else cleaned_s
             await clock.sleep(_FOLLOW_GAP_S)
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from random import Random
 from types import SimpleNamespace
 from typing import Any
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 from uuid import UUID
 
 import pytest
@@ -331,7 +331,7 @@ class Desk:
                 hides_leaders=lambda **_: False,
                 await_leaders=AsyncMock(),
                 note_software=lambda _: None,
-                note_metadata=lambda: None,
+                note_metadata=Mock(),
             ),
             zone=None,
         )

@@ -331,3 +331,12 @@ async def test_relief_is_hidden_from_admin_tools_and_from_clients_that_could_not
     described = await desk.ask(75, 0, topics=(), response_partition_limit=100, cursor=None)
     [logs] = [topic for topic in described.topics if topic.name == "logs"]
     assert [part.replica_nodes for part in logs.partitions] == [(1,), (2,)] * 6
+
+
+async def test_the_redirector_follows_the_table_that_the_response_shows(desk) -> None:
+    versions, redirector = [], desk.client.redirector
+    newer = replace(desk.routes.table, version=2, topics={})
+    redirector.await_leaders.side_effect = lambda **_: desk.routes.offer(newer)
+    redirector.note_metadata.side_effect = lambda: versions.append(desk.routes.table.version)
+    assert not told(await ask(desk, 12, None))
+    assert versions == [2]

@@ -12,16 +12,19 @@ BATCH = SimpleNamespace(index=0, partition_key=lambda: ("events", 0))
 
 
 class Placement:
-    routes = SimpleNamespace(table=SimpleNamespace(version=1))
-
     def __init__(self, broker):
-        self.broker, self.lookups = broker, 0
+        self.broker, self.lookups, self.changed = broker, 0, {}
+        self.routes = SimpleNamespace(table=SimpleNamespace(version=1))
+
+    def change(self, changed):
+        self.changed = changed
+        self.routes.table.version += 1
 
     def settled_version(self):
         return 1
 
     def changed_since(self, version):
-        return {}
+        return self.changed
 
     def has_stayed(self, *_):
         return False
@@ -42,11 +45,20 @@ def redirects_s(tracker, times_s):
 def test_a_producer_that_stays_is_redirected_ever_less_often(means):
     tracker = ProducerTracker(placement := Placement(None), lambda: None, means, None)
     assert not redirects_s(tracker, range(-100, 0))
-    tracker.follow_routes({"events": {1}, "others": {0}}, 0)
+    placement.change({"events": {1}, "others": {0}})
+    tracker.follow_routes(0)
     assert placement.lookups == 1, "neither batches nor unrelated changes cost a lookup"
     placement.broker = "other"
-    tracker.follow_routes({"events": {0}}, 0)
+    placement.change({"events": {0}})
+    tracker.follow_routes(0)
     assert redirects_s(tracker, range(1200)) == [1, 3, 7, 15, 31, 63, 127, 255, 511, 811, 1111]
+
+
+def test_a_change_costs_one_lookup_and_the_end_of_an_outage_another():
+    tracker = ProducerTracker(placement := Placement(None), lambda: None, None, None)
+    tracker.note_batch("events", BATCH, 0)
+    placement.change({"events": {0}})
+    assert [tracker.follow_routes(0, after_outage=flag) for flag in (False, False, True)] == [1, 0, 1]
 
 
 @pytest.mark.parametrize("means", [Means.CLOSE, Means.HINT])

@@ -200,7 +200,7 @@ async def test_a_move_that_the_producer_has_followed_leaves_no_doubt_about_the_n
     redirector.cut_if_overloaded(1005)
     gateway.write(1006, producer_id=-1)
     gateway.move(1010, 2)
-    redirector._producer.follow_routes(None, 1010)
+    redirector._producer.follow_routes(1010)
     redirector._producer.note_drained("events", 0)
     gateway.write(1011, producer_id=-1)
     (wait,) = [wait for wait in (await gateway.report()).waits if wait.is_stray]
@@ -244,7 +244,7 @@ async def test_requests_that_follow_a_metadata_response_do_not_count_as_a_backlo
 
 async def test_a_table_that_arrives_while_the_trackers_are_updated_is_not_skipped():
     gateway = Gateway(JAVA, 2)
-    gateway.shared.producers[Mock(follow_routes=lambda *_: 1_000_000)] = None
+    gateway.shared.producers[Mock(follow_routes=Mock(return_value=1_000_000))] = None
     gateway.write(599, producer_id=-1)
     gateway.redirector._connection.unread_bytes = 0
     other = replace(gateway.routes.table.topics["events"], name="other", topic_id=UUID(int=2))
