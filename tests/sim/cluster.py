@@ -148,6 +148,11 @@ class SimCluster:
         """Run an additional round of garbage collection. Raises RetryError if it gives up."""
         await self._garbage.collect(self.controller.role.led_partitions())
 
+    def replaced_leaders(self) -> list[Process]:
+        """Return the leader processes that have been replaced or removed, but still run."""
+        alive = [process for process in self.everyone if not process.is_dead and self._leader_id(process) >= 0]
+        return [process for process in alive if process not in self.leaders.values()]
+
     def gateway_address(self, index: int) -> tuple[str, int]:
         return (f"gateway-{index}", 9092)
 

@@ -56,6 +56,7 @@ RECOVERY_S_MAX = 90.0
 _ERASURE_S = 5.0
 """Time for two surveys and an order, so that the final read covers the copies."""
 _START_S_MAX = 90.0
+_EXIT_S_MAX = 30.0
 _TROUBLE_S = (2.0, 2.0, 2.0, 2.0, 4.0, 10.0)
 """The possible durations of random faults. Per CPU second, short runs find as many bugs as long ones, and cover more
 cluster shapes and kinds of fault. But some bugs appear only in a longer log."""
@@ -214,7 +215,15 @@ class Run:
                 f"the cluster did not recover within {RECOVERY_S_MAX:.0f} s after everything was healed"
             )
             return
+        await self._expect_replaced_leaders_to_exit()
         await self._final_phases(people)
+
+    async def _expect_replaced_leaders_to_exit(self) -> None:
+        """Until it has exited, a leader that was replaced while it was starting can cause another failover."""
+        until_s = self.loop.time() + _EXIT_S_MAX
+        while (replaced := self.cluster.replaced_leaders()) and self.loop.time() < until_s:
+            await self.clock.sleep(0.2)
+        self.anomalies += [f"{one.name} was replaced, but did not exit within {_EXIT_S_MAX:.0f} s" for one in replaced]
 
     async def _final_phases(self, people: Process) -> None:
         if self.shape.has_relay:
