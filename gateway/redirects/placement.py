@@ -119,7 +119,8 @@ class Placement:
 
     def changed_since(self, version: int) -> Changed | None:
         """Return the partitions whose broker may have changed since a version of the routing table, or None for all."""
-        self.observe()
+        if self._index is not self.routes.index:
+            self.observe()
         if version < self._layout_version:
             return None
         if version not in self._changes:

@@ -83,9 +83,9 @@ class Redirects:
             await routes.newer_than(version, SETTLE_S)
             previous, version, now_s = version, routes.table.version, clock.monotonic()
             self.placement.observe()
-            after_outage = self.placement.take_outage_change()
+            changed, after_outage = self.placement.changed_since(previous), self.placement.take_outage_change()
             cleans, steps = now_s - cleaned_s >= _UNWRITTEN_S_MAX, 0
-            for tracker in list(self.producers) if cleans or after_outage or version != previous else ():
+            for tracker in list(self.producers) if cleans or after_outage or changed is None or changed else ():
                 if tracker in self.producers:
                     steps += tracker.forget_unwritten(cleaned_s) if cleans else 1
                     steps += tracker.follow_routes(now_s, after_outage=after_outage)

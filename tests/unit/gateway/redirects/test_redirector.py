@@ -242,6 +242,22 @@ async def test_requests_that_follow_a_metadata_response_do_not_count_as_a_backlo
     assert wait.advertised == gateway.routes.table.version
 
 
+async def test_a_table_that_changes_no_partition_costs_no_work_per_connection():
+    gateway, tracker = Gateway(JAVA, 1), Mock(follow_routes=Mock(return_value=0))
+    gateway.shared.producers[tracker] = None
+
+    async def repeat_the_table(*_):
+        gateway.route(1, topics=gateway.routes.table.topics)
+
+    with (
+        patch.object(gateway.routes, "newer_than", repeat_the_table),
+        patch.object(gateway.shared.clock, "sleep", AsyncMock(side_effect=EOFError)),
+        pytest.raises(EOFError),
+    ):
+        await gateway.shared.run()
+    assert not tracker.follow_routes.called
+
+
 async def test_a_table_that_arrives_while_the_trackers_are_updated_is_not_skipped():
     gateway = Gateway(JAVA, 2)
     gateway.shared.producers[Mock(follow_routes=Mock(return_value=1_000_000))] = None
