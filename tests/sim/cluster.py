@@ -149,9 +149,13 @@ class SimCluster:
         await self._garbage.collect(self.controller.role.led_partitions())
 
     def replaced_leaders(self) -> list[Process]:
-        """Return the leader processes that have been replaced or removed, but still run."""
+        """Return the leader processes that run beside a successor, or that are starting although they were removed.
+
+        Stopping a leader ends only its newest process here, as if Ray could not reach the others.
+        """
         alive = [process for process in self.everyone if not process.is_dead and self._leader_id(process) >= 0]
-        return [process for process in alive if process not in self.leaders.values()]
+        older = [process for process in alive if process not in self.leaders.values()]
+        return [process for process in older if self._leader_id(process) in self.leaders or process.role is None]
 
     def gateway_address(self, index: int) -> tuple[str, int]:
         return (f"gateway-{index}", 9092)
