@@ -17,7 +17,7 @@ _RECONNECT_S_MAX = 4.0
 """The additional time that a gateway has to find a partition's new leader."""
 _GATEWAY_ERRORS = (ErrorCode.unknown_topic_id, ErrorCode.unknown_topic_or_partition)
 _TURNS_MAX = 3
-"""How often a session may serve one partition while another one's records are overdue."""
+"""How often a session may give one partition a turn while another one's records are overdue."""
 
 
 class _Change(NamedTuple):
@@ -64,11 +64,14 @@ class Comparison:
         """Return the partitions whose records should have been available at this time."""
         return [part for part, since_s in self._unread_since_s.items() if at_s - since_s > self._lag_s_max]
 
-    def withheld(self, sent_at_s: float, served: Collection[Part], *, must_rotate: bool) -> Iterator[str]:
-        """Describe the records that are missing from a response with records for the ``served`` partitions."""
+    def withheld(self, sent_at_s: float, served: Collection[Part], with_turn: Collection[Part]) -> Iterator[str]:
+        """Describe the records that are missing from a response with records for the ``served`` partitions.
+
+        Those ``with_turn`` had the turn for which the others wait.
+        """
         for part in self.overdue(sent_at_s):
             turns = self._overtaken.setdefault(part, Counter())
-            turns.update(served if must_rotate else ())
+            turns.update(with_turn)
             if not served:
                 yield f"withheld records: {part} has none, but a full fetch has"
             elif max(turns.values(), default=0) > _TURNS_MAX:

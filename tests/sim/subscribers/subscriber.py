@@ -193,7 +193,9 @@ class Subscriber:
         self._report(f"denied but served: {part}" for part in denied if not comparison.told[part].error)
         self._report(comparison.stale(sent_at_s, expects_service=bool(self._quiet)))
         if self._quiet:
-            self._report(comparison.withheld(sent_at_s, served, must_rotate=is_incremental))
+            # As in Kafka, a later partition's records that fit the limits do not delay an oversized batch.
+            large = [part for part in served[1:] if len(results[part].records) > positions[part].max_bytes]
+            self._report(comparison.withheld(sent_at_s, served, served[:1] + large if is_incremental else ()))
         for part, result in results.items():
             self._process(part, result)
 
