@@ -404,6 +404,9 @@ class ClientConnection(FrameProtocol):
     def turn_ended(self) -> None:
         self.presence.turn_ended()
 
+    def delivery_resumed(self) -> None:
+        self.redirector.catch_up()
+
     def resume_writing(self) -> None:
         self.unsent_responses.give_back()
         self._watch.unblocked_s = self._clock.monotonic()

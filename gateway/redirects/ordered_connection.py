@@ -34,6 +34,7 @@ _STRAY_S: Final = 10.0
 class Incoming(MetadataClient, Closable, Protocol):
     is_reading: bool
     request_bytes: int
+    delivered_bytes: int
 
     @property
     def unread_bytes(self) -> int: ...
@@ -79,7 +80,7 @@ class OrderedConnection:
         self._sampled_request = 0
         self._held: dict[Hold, Hashable] = {}
         self._backlogs: deque[tuple[int, int]] = deque(maxlen=_BACKLOGS_MAX)
-        """How many request bytes had arrived at a routing change, and the version before that change."""
+        """How many bytes had arrived at a routing change, and the version before that change."""
         self._order = self._switches.open(client, self)
         self.was_opened_in_pause = self.is_paused
 
@@ -148,11 +149,11 @@ class OrderedConnection:
         """Remember which requests precede the change, unless a cut can settle their order."""
         connection = self._connection
         if self.is_strict and not self.may_cut and (unread_bytes := connection.unread_bytes):
-            self._backlogs.append((connection.request_bytes + unread_bytes, previous_version))
+            self._backlogs.append((connection.delivered_bytes + unread_bytes, previous_version))
 
     def is_request_outdated(self) -> bool:
         """Return whether the current request is known to have arrived before the last routing change."""
-        while self._backlogs and self._backlogs[0][0] < self._connection.request_bytes:
+        while self._backlogs and self._backlogs[0][0] < self._connection.delivered_bytes:
             self._backlogs.popleft()
         return bool(self._backlogs)
 
@@ -191,8 +192,10 @@ class OrderedConnection:
     def sample(self, now_s: float) -> Sample:
         connection, has_controller = self._connection, self._switches.has_controller(now_s)
         is_strict = self.is_strict and (has_controller or self._switches.has_cuts)
+        if not (has_unread := connection.has_unread):
+            self._backlogs.clear()  # with TLS, their ends are estimates
         return Sample(
-            is_empty=not connection.has_unread or now_s - connection.last_active_s > _STALLED_S_MAX,
+            is_empty=not has_unread or now_s - connection.last_active_s > _STALLED_S_MAX,
             last_request=0 if self.sender is None else self.sender.last_request,
             oldest_request=self._oldest,
             needs_hold=lambda one: is_strict and bool(self._placement.changes(one, (self.zone(), self._is_pinned))),

@@ -79,14 +79,15 @@ class ProducerTracker:
 
         ``is_first`` means that its sequence number shows that no batch precedes it.
         """
-        self.catch_up(now_s)
+        order = self._order
+        if order is not None:
+            self.follow_routes(now_s, is_reading=True)
         partition = self._find(name, batch.index)
         if partition is None:
             if self._size >= _PARTITIONS_MAX:
                 return None
             partition = self._add(name, batch, now_s)
         partition.written_s = now_s
-        order = self._order
         if partition.is_expected and order is not None:
             partition.is_expected = order.is_request_outdated()
             if not is_first:
@@ -127,13 +128,16 @@ class ProducerTracker:
         if self._order is not None:
             self.follow_routes(now_s)
 
-    def follow_routes(self, now_s: float, *, after_outage: bool = False) -> int:
-        """Look up the partitions again whose brokers may have changed since the last call, and return their number."""
+    def follow_routes(self, now_s: float, *, after_outage: bool = False, is_reading: bool = False) -> int:
+        """Look up the partitions again whose brokers may have changed since the last call, and return their number.
+
+        ``is_reading`` means that the unread requests have only just arrived, so they do not precede the change.
+        """
         count, previous, self._version = 0, self._version, self._placement.routes.table.version
         if previous == self._version and not after_outage:
             return 0
         changed = None if after_outage else self._placement.changed_since(previous)
-        if self._order is not None and (changed is None or changed):
+        if self._order is not None and not is_reading and (changed is None or changed):
             self._order.note_routing_change(previous)
         may_miss_return = self._order is not None and self._version > previous + 1
         for name in self._topics if changed is None else [name for name in changed if name in self._topics]:

@@ -79,6 +79,9 @@ class FrameProtocol(asyncio.BufferedProtocol):
         self._small_view = memoryview(self._small)
         self._end = 0
         """The end of the received but undelivered data in the receive buffer."""
+        self._received_bytes = 0
+        self.delivered_bytes = 0
+        """The position in the stream at which the latest delivered frame ends."""
         self._large: memoryview | None = None
         """The buffer of the large frame being received, if any."""
         self._large_bytes = 0
@@ -147,6 +150,9 @@ class FrameProtocol(asyncio.BufferedProtocol):
     def turn_ended(self) -> None:
         """Note that the next frame must wait for another turn."""
 
+    def delivery_resumed(self) -> None:
+        """Called before frames are delivered that may have waited, for the end of a pause or for a turn."""
+
     def connection_opened(self) -> None:
         """Handle the opening of the connection. The transport is now available."""
 
@@ -190,9 +196,10 @@ class FrameProtocol(asyncio.BufferedProtocol):
 
     @property
     def unread_bytes(self) -> int:
-        """The number of bytes in the socket and the receive buffer."""
+        """The number of bytes that have arrived after ``delivered_bytes``. With TLS, it is an estimate."""
         connection = None if self._transport is None or self.is_closed else self._transport.get_extra_info("socket")
-        return 0 if connection is None else self._end + system.unread_bytes(connection)
+        buffered_bytes = self._received_bytes - self.delivered_bytes
+        return 0 if connection is None else buffered_bytes + system.unread_bytes(connection)
 
     @property
     def silent_s(self) -> float:
@@ -291,6 +298,7 @@ class FrameProtocol(asyncio.BufferedProtocol):
             return
         self.is_reading = True
         if not self._is_cutting:
+            self.delivery_resumed()
             self._deliver_frames()
         self._update_transport_pause()
 
@@ -384,9 +392,12 @@ class FrameProtocol(asyncio.BufferedProtocol):
 
     def buffer_updated(self, nbytes: int) -> None:
         self.traffic.received_bytes += nbytes
+        self._received_bytes += nbytes
         if self.is_closed:
             return
         try:
+            if self._has_backlog:
+                self.delivery_resumed()
             if self._large is None:
                 self._end = end = self._end + nbytes
                 if end < len(self._small):
@@ -495,6 +506,7 @@ class FrameProtocol(asyncio.BufferedProtocol):
             return
         self._is_awaiting_turn = False
         try:
+            self.delivery_resumed()
             self._deliver_frames()
         except Exception as error:  # noqa: BLE001 (as the transport does for an error in ``buffer_updated``)
             report("a frame could not be handled; its connection is closed", error)
@@ -502,6 +514,7 @@ class FrameProtocol(asyncio.BufferedProtocol):
         self._update_transport_pause()
 
     def _deliver(self, frame: bytes | memoryview) -> None:
+        self.delivered_bytes += SIZE_BYTES + len(frame)
         turns = self._turns
         if turns is None:
             self.frame_received(frame)

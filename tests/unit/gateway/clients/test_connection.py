@@ -3,6 +3,7 @@
 import asyncio
 import os
 import struct
+from unittest.mock import patch
 
 import pytest
 from kio.schema.api_versions.v0.request import ApiVersionsRequest as ApiVersionsV0
@@ -16,6 +17,7 @@ from kio.schema.list_offsets.v7.response import (
 from kio.schema.metadata.v4.request import MetadataRequest
 
 from raylog.gateway.clients.gates import HANDLERS_MAX
+from raylog.gateway.redirects.redirector import Redirector
 from raylog.protocol.refusals import refused
 from raylog.protocol.values import ms
 from raylog.protocol.wire import decode_response, encode_request
@@ -90,6 +92,21 @@ async def test_a_slow_request_of_one_client_does_not_hold_up_another(world):
     slow.send(list_offsets("t", 1))
     await leader.received(1)
     assert offset_of(await quick.ask(list_offsets("t", 2))) == 5
+
+
+async def test_a_paused_connection_follows_the_routes_before_it_reads_its_backlog(make_world):
+    world = await make_world(connection_requests_max=1)
+
+    async def script(head, request):
+        return offset_answer(request, 1)
+
+    await world.leader(1, script)
+    await world.topic("t", [1])
+    client = await world.client()
+    with patch.object(Redirector, "catch_up") as catch_up:
+        for _ in client.send(list_offsets("t"), list_offsets("t")):
+            await client.receive()
+    assert catch_up.called
 
 
 async def test_requests_in_flight_are_limited_by_not_reading_the_client(make_world):

@@ -331,7 +331,7 @@ class Desk:
                 hides_leaders=lambda **_: False,
                 await_leaders=AsyncMock(),
                 note_software=lambda _: None,
-                note_metadata=Mock(),
+                catch_up=Mock(),
             ),
             zone=None,
         )

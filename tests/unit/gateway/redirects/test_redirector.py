@@ -1,6 +1,7 @@
 """Which producers a gateway rejects, holds and shows no leaders, given real routing tables."""
 
 import asyncio
+import socket
 from dataclasses import replace
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock, patch
@@ -13,6 +14,7 @@ from raylog.gateway.redirects.redirector import Redirector, Redirects
 from raylog.model.broker_switches import SwitchNotice
 from raylog.model.features import CUTS_SINCE
 from raylog.model.routing import EMPTY_ROUTING_TABLE, BrokerEndpoint, LeaderEndpoint, PartitionRoute, TopicRoute
+from raylog.protocol.transport.framing import FrameProtocol
 
 BROKERS = tuple(BrokerEndpoint(broker_id=n, host="h", port=n, rack="a", node_id=f"n{n}") for n in (1, 2))
 LEADERS = {n: LeaderEndpoint(leader_id=n, log_epoch=1, node_id=f"n{n}", unix_path="", host="h", port=n) for n in (1, 2)}
@@ -214,7 +216,7 @@ def test_a_partition_that_has_just_returned_is_held(leader_ids, has_followed):
     gateway.redirector._connection.unread_bytes = 0
     gateway.move(1001, 2)
     if has_followed:
-        gateway.redirector.note_metadata()
+        gateway.redirector.catch_up()
     gateway.move(1002, *leader_ids)
     gateway.write(1002, producer_id=-1)
     assert gateway.sender.hold.call_count == 1
@@ -222,24 +224,11 @@ def test_a_partition_that_has_just_returned_is_held(leader_ids, has_followed):
 
 def test_a_partition_that_has_stayed_through_several_tables_is_not_held():
     (gateway := Gateway(JAVA, 1)).write(1000, producer_id=-1)
-    gateway.redirector._connection.unread_bytes = 0
     for log_epoch in (2, 3):
         gateway.route(1, leaders=LEADERS | {1: replace(LEADERS[1], log_epoch=log_epoch)})
         gateway.shared.placement.observe()
     gateway.write(1002, producer_id=-1)
     assert not gateway.sender.hold.called
-
-
-async def test_requests_that_follow_a_metadata_response_do_not_count_as_a_backlog():
-    (gateway := Gateway(JAVA, 1)).write(1000, producer_id=-1)
-    connection = gateway.redirector._connection
-    connection.request_bytes, connection.unread_bytes = 100, 0
-    gateway.move(1001, 2, 1)
-    gateway.redirector.note_metadata()
-    connection.request_bytes, connection.unread_bytes = 200, 100
-    gateway.write(1001, producer_id=-1)
-    (wait,) = (await gateway.report()).waits
-    assert wait.advertised == gateway.routes.table.version
 
 
 async def test_a_table_that_changes_no_partition_costs_no_work_per_connection():
@@ -281,3 +270,78 @@ async def test_a_table_that_arrives_while_the_trackers_are_updated_is_not_skippe
         await gateway.shared.run()
     gateway.write(599, producer_id=-1)
     assert gateway.sender.hold.call_count == 2
+
+
+class Producer(FrameProtocol):
+    """The gateway's end of a real socket, on which every frame is a batch without idempotence."""
+
+    software, zone, host, last_active_s = JAVA, None, "client", 1000
+    listener = SimpleNamespace(is_load_balanced=False, is_unix_socket=False)
+
+    def __init__(self, own, peer):
+        super().__init__(max_frame_bytes=100)
+        self.own, self.peer, self.gateway = own, peer, Gateway(JAVA, 1)
+        self.gateway.redirector = Redirector(self.gateway.shared, self)
+        self.connection_made(Mock(get_extra_info={"socket": own}.get))
+        self.send(1)
+        self.read()
+
+    def send(self, count):
+        self.peer.sendall(b"\0\0\0\1x" * count)
+
+    def read(self):
+        self.buffer_updated(self.own.recv_into(self.get_buffer(-1)))
+
+    def frame_received(self, frame):
+        self.gateway.write(1000, producer_id=-1)
+
+    def delivery_resumed(self):
+        self.gateway.redirector.catch_up()
+
+    def holds_are_current(self):
+        """Return for each hold whether its batch counts as sent under the latest table."""
+        holds = self.gateway.redirector._ordered._order.holds
+        return [hold.advertised == self.gateway.routes.table.version for hold in holds]
+
+
+@pytest.fixture
+def producer():
+    own, peer = socket.socketpair()
+    with own, peer:
+        yield Producer(own, peer)
+
+
+@pytest.mark.parametrize("has_asked_for_metadata", [False, True])
+def test_batches_that_follow_a_return_do_not_count_as_a_backlog(producer, has_asked_for_metadata):
+    producer.gateway.move(1000, 2, 1)
+    if has_asked_for_metadata:
+        producer.gateway.redirector.catch_up()
+    producer.send(3)
+    producer.read()
+    assert producer.holds_are_current() == [True]
+
+
+@pytest.mark.parametrize("is_buffered", [False, True])
+def test_a_backlog_ends_with_the_last_request_that_has_waited(producer, is_buffered):
+    producer.pause_reading()
+    producer.send(3)
+    if is_buffered:
+        producer.read()
+    producer.gateway.move(1000, 2, 1)
+    producer.resume_reading()
+    producer.send(2)
+    producer.read()
+    assert producer.holds_are_current() == [False, False, False, True]
+
+
+def test_an_overestimated_backlog_ends_when_a_drain_finds_the_socket_empty(producer):
+    """With TLS, the socket has more bytes than the requests."""
+    producer.send(1)
+    producer.gateway.move(1000, 2, 1)
+    with patch("raylog.model.runtime.system.unread_bytes", return_value=100):
+        producer.gateway.redirector.catch_up()
+    producer.read()
+    producer.gateway.redirector._ordered.sample(1000)
+    producer.send(1)
+    producer.read()
+    assert producer.holds_are_current() == [False, True]
