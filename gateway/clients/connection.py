@@ -405,7 +405,7 @@ class ClientConnection(FrameProtocol):
         self.presence.turn_ended()
 
     def delivery_resumed(self) -> None:
-        self.redirector.catch_up()
+        self.redirector.note_resumed()
 
     def resume_writing(self) -> None:
         self.unsent_responses.give_back()

@@ -51,7 +51,7 @@ async def metadata(context: RequestContext, request: MetadataRequest) -> Metadat
     await context.client.earlier_responses_sent(context.head)
     await context.client.redirector.await_leaders(may_create_topics=request.allow_auto_topic_creation)
     zone = await context.client_zone()
-    context.client.redirector.catch_up()
+    context.client.redirector.note_metadata()
     found = _look_up(context, names, ids, errors)
     routes, broker = context.shown_routes, context.services.broker
     cache = broker.balancer_metadata_cache if context.client.listener.is_load_balanced else broker.metadata_cache

@@ -79,6 +79,7 @@ class OrderedConnection:
         self.overload = OverloadRule(-inf)
         self._sampled_request = 0
         self._held: dict[Hold, Hashable] = {}
+        self._backlog_end = 0
         self._backlogs: deque[tuple[int, int]] = deque(maxlen=_BACKLOGS_MAX)
         """How many bytes had arrived at a routing change, and the version before that change."""
         self._order = self._switches.open(client, self)
@@ -145,11 +146,15 @@ class OrderedConnection:
             self._switches.hold(self._order, hold)
             self._adjust_timeout(self.sender)
 
+    def mark_backlog(self) -> None:
+        """Remember which requests precede the next routing change, unless a cut can settle their order."""
+        if self.is_strict and not self.may_cut:
+            unread_bytes = self._connection.unread_bytes
+            self._backlog_end = self._connection.delivered_bytes + unread_bytes if unread_bytes else 0
+
     def note_routing_change(self, previous_version: int) -> None:
-        """Remember which requests precede the change, unless a cut can settle their order."""
-        connection = self._connection
-        if self.is_strict and not self.may_cut and (unread_bytes := connection.unread_bytes):
-            self._backlogs.append((connection.delivered_bytes + unread_bytes, previous_version))
+        if self._backlog_end and self._backlog_end >= self._connection.delivered_bytes:
+            self._backlogs.append((self._backlog_end, previous_version))
 
     def is_request_outdated(self) -> bool:
         """Return whether the current request is known to have arrived before the last routing change."""
@@ -193,7 +198,8 @@ class OrderedConnection:
         connection, has_controller = self._connection, self._switches.has_controller(now_s)
         is_strict = self.is_strict and (has_controller or self._switches.has_cuts)
         if not (has_unread := connection.has_unread):
-            self._backlogs.clear()  # with TLS, their ends are estimates
+            self._backlog_end = 0  # with TLS, the ends are estimates
+            self._backlogs.clear()
         return Sample(
             is_empty=not has_unread or now_s - connection.last_active_s > _STALLED_S_MAX,
             last_request=0 if self.sender is None else self.sender.last_request,

@@ -21,6 +21,8 @@ class OrderKeeper(Protocol):
 
     def hold(self, name: str, batch: Batch, now_s: float, followed: int) -> None: ...
 
+    def mark_backlog(self) -> None: ...
+
     def note_routing_change(self, previous_version: int) -> None: ...
 
     def is_request_outdated(self) -> bool: ...
@@ -131,13 +133,15 @@ class ProducerTracker:
     def follow_routes(self, now_s: float, *, after_outage: bool = False, is_reading: bool = False) -> int:
         """Look up the partitions again whose brokers may have changed since the last call, and return their number.
 
-        ``is_reading`` means that the unread requests have only just arrived, so they do not precede the change.
+        ``is_reading`` means that requests may have only just arrived, so only those known to have waited are older.
         """
         count, previous, self._version = 0, self._version, self._placement.routes.table.version
         if previous == self._version and not after_outage:
             return 0
         changed = None if after_outage else self._placement.changed_since(previous)
-        if self._order is not None and not is_reading and (changed is None or changed):
+        if self._order is not None and (changed is None or changed):
+            if not is_reading:
+                self._order.mark_backlog()
             self._order.note_routing_change(previous)
         may_miss_return = self._order is not None and self._version > previous + 1
         for name in self._topics if changed is None else [name for name in changed if name in self._topics]:

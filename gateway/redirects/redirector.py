@@ -147,8 +147,13 @@ class Redirector:
                 return
             await self._shared.clock.sleep(_PAUSE_POLL_S)
 
-    def catch_up(self) -> None:
-        """Follow the current table before the client sees it, or its backlog is read. Unread requests precede it."""
+    def note_resumed(self) -> None:
+        """Note that the connection's unread requests have waited, and are about to be read."""
+        if self._ordered is not None:
+            self._ordered.mark_backlog()
+
+    def note_metadata(self) -> None:
+        """Note that the client is about to see the current table. The requests that have arrived so far precede it."""
         if self._producer is not None:
             self._producer.catch_up(self._shared.clock.monotonic())
 

@@ -151,7 +151,7 @@ class FrameProtocol(asyncio.BufferedProtocol):
         """Note that the next frame must wait for another turn."""
 
     def delivery_resumed(self) -> None:
-        """Called before frames are delivered that may have waited, for the end of a pause or for a turn."""
+        """Called at the end of a pause and at the start of a later turn, before any further frame is delivered."""
 
     def connection_opened(self) -> None:
         """Handle the opening of the connection. The transport is now available."""
@@ -396,8 +396,6 @@ class FrameProtocol(asyncio.BufferedProtocol):
         if self.is_closed:
             return
         try:
-            if self._has_backlog:
-                self.delivery_resumed()
             if self._large is None:
                 self._end = end = self._end + nbytes
                 if end < len(self._small):
@@ -544,6 +542,7 @@ class FrameProtocol(asyncio.BufferedProtocol):
             end += SIZE_BYTES + size
             if not 0 <= size <= self._max_frame_bytes or end > len(left):
                 break
+            self.delivered_bytes += SIZE_BYTES + size
             if self.frame_left(left[end - size : end]):
                 has_handled = True
         return has_handled

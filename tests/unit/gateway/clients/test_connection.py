@@ -94,7 +94,7 @@ async def test_a_slow_request_of_one_client_does_not_hold_up_another(world):
     assert offset_of(await quick.ask(list_offsets("t", 2))) == 5
 
 
-async def test_a_paused_connection_follows_the_routes_before_it_reads_its_backlog(make_world):
+async def test_the_redirector_learns_that_requests_have_waited(make_world):
     world = await make_world(connection_requests_max=1)
 
     async def script(head, request):
@@ -103,10 +103,10 @@ async def test_a_paused_connection_follows_the_routes_before_it_reads_its_backlo
     await world.leader(1, script)
     await world.topic("t", [1])
     client = await world.client()
-    with patch.object(Redirector, "catch_up") as catch_up:
+    with patch.object(Redirector, "note_resumed") as note_resumed:
         for _ in client.send(list_offsets("t"), list_offsets("t")):
             await client.receive()
-    assert catch_up.called
+    assert note_resumed.called
 
 
 async def test_requests_in_flight_are_limited_by_not_reading_the_client(make_world):

@@ -331,7 +331,7 @@ class Desk:
                 hides_leaders=lambda **_: False,
                 await_leaders=AsyncMock(),
                 note_software=lambda _: None,
-                catch_up=Mock(),
+                note_metadata=Mock(),
             ),
             zone=None,
         )

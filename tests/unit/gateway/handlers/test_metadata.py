@@ -337,6 +337,6 @@ async def test_the_redirector_follows_the_table_that_the_response_shows(desk) ->
     versions, redirector = [], desk.client.redirector
     newer = replace(desk.routes.table, version=2, topics={})
     redirector.await_leaders.side_effect = lambda **_: desk.routes.offer(newer)
-    redirector.catch_up.side_effect = lambda: versions.append(desk.routes.table.version)
+    redirector.note_metadata.side_effect = lambda: versions.append(desk.routes.table.version)
     assert not told(await ask(desk, 12, None))
     assert versions == [2]

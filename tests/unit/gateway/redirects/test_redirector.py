@@ -216,7 +216,7 @@ def test_a_partition_that_has_just_returned_is_held(leader_ids, has_followed):
     gateway.redirector._connection.unread_bytes = 0
     gateway.move(1001, 2)
     if has_followed:
-        gateway.redirector.catch_up()
+        gateway.redirector.note_metadata()
     gateway.move(1002, *leader_ids)
     gateway.write(1002, producer_id=-1)
     assert gateway.sender.hold.call_count == 1
@@ -295,8 +295,12 @@ class Producer(FrameProtocol):
     def frame_received(self, frame):
         self.gateway.write(1000, producer_id=-1)
 
+    def frame_left(self, frame):
+        self.frame_received(frame)
+        return True
+
     def delivery_resumed(self):
-        self.gateway.redirector.catch_up()
+        self.gateway.redirector.note_resumed()
 
     def holds_are_current(self):
         """Return for each hold whether its batch counts as sent under the latest table."""
@@ -315,7 +319,7 @@ def producer():
 def test_batches_that_follow_a_return_do_not_count_as_a_backlog(producer, has_asked_for_metadata):
     producer.gateway.move(1000, 2, 1)
     if has_asked_for_metadata:
-        producer.gateway.redirector.catch_up()
+        producer.gateway.redirector.note_metadata()
     producer.send(3)
     producer.read()
     assert producer.holds_are_current() == [True]
@@ -334,12 +338,34 @@ def test_a_backlog_ends_with_the_last_request_that_has_waited(producer, is_buffe
     assert producer.holds_are_current() == [False, False, False, True]
 
 
+@pytest.mark.parametrize(("waiting", "holds"), [(0, [True]), (2, [False, False, True])])
+def test_only_requests_that_have_waited_precede_a_table_that_arrives_after_a_pause(producer, waiting, holds):
+    producer.pause_reading()
+    producer.send(waiting)
+    producer.resume_reading()
+    producer.gateway.move(1000, 2, 1)
+    producer.send(2)
+    producer.read()
+    assert producer.holds_are_current() == holds
+
+
+async def test_a_backlog_also_ends_among_the_requests_that_a_closed_connection_leaves(producer):
+    producer._turns = Mock(is_over=True)
+    producer.send(2)
+    producer.gateway.move(1000, 2, 1)
+    producer.gateway.redirector.note_metadata()
+    producer.send(3)
+    producer.read()
+    producer.connection_lost(None)
+    assert producer.holds_are_current() == [False, False, True]
+
+
 def test_an_overestimated_backlog_ends_when_a_drain_finds_the_socket_empty(producer):
     """With TLS, the socket has more bytes than the requests."""
     producer.send(1)
     producer.gateway.move(1000, 2, 1)
     with patch("raylog.model.runtime.system.unread_bytes", return_value=100):
-        producer.gateway.redirector.catch_up()
+        producer.gateway.redirector.note_metadata()
     producer.read()
     producer.gateway.redirector._ordered.sample(1000)
     producer.send(1)
