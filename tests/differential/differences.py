@@ -144,6 +144,9 @@ DIFFERENCES = (
     Difference(  # ``Transactions`` sends no request that would cause such a marker
         "A transaction marker is not appended if it ends no records and has the same epochs as the previous one.",
     ),
+    Difference(  # ``Producers`` sends a future epoch only in transactional batches, which are verified
+        "A transaction ends even if a partition fences its marker. In Kafka, it stays in its Prepare state.",
+    ),
     Difference(
         "The last stable offset is never below the log start offset. In Kafka, it can be after DeleteRecords.",
         lambda e, m: _is_stable_offset(e, m) and 0 <= m.kafka < m.raylog == e.request.get("start"),

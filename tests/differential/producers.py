@@ -96,7 +96,7 @@ class Producers:
         must_start_at_zero = producer.transactional_id and rejected and not sent
         if rng.random() < (0.1 if sent else 0.25) and not must_start_at_zero:
             sequence = rng.choice((sequence + 1, sequence - 1, 0, INT_MAX - 2, INT_MAX))
-        is_transactional = producer.transactional_id is not None and rng.random() < 0.98
+        is_transactional = producer.transactional_id is not None and (rng.random() < 0.98 or epoch > producer.epoch)
         batch = replace(
             self.batch(topic),
             producer_id=producer.id,
