@@ -359,17 +359,21 @@ class Run:
     async def _read_everything(self, recovery: asyncio.Timeout) -> None:
         """Write to each partition, which proves that its leader is current, and then read the whole partition. That
         takes longer after a long run, so each partition that has been read renews the time limit."""
+
+        def renew() -> None:
+            recovery.reschedule(self.loop.time() + RECOVERY_S_MAX)
+
         await self.producers.write_once("last", self.world.parts)
         reader = self.client("reader")
         for part in self.world.parts:
             self.history.logs[part] = await self._log(reader, part, self._acknowledged_end(part))
-            recovery.reschedule(self.loop.time() + RECOVERY_S_MAX)
+            renew()
         while await self._final_commits(reader) is None:
             await reader.rest(0.3)
         if self.transactions is not None:
             await self.transactions.judge(reader)
         if self.sharing is not None:
-            await self.sharing.judge(reader)
+            await self.sharing.judge(reader, renew)
         if self.application is not None:
             await self.application.judge()
 

@@ -5,7 +5,7 @@ The members acquire records, accept, release or reject them, hold some for a whi
 """
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 from uuid import UUID
@@ -111,9 +111,9 @@ class Ledger:
             await client.rest(0.5)
         await client.rest(1.0)  # let the change reach all gateways
 
-    async def judge(self, client: Client) -> None:
+    async def judge(self, client: Client, on_progress: Callable[[], None]) -> None:
         """Accept the remaining records, and report the anomalies."""
-        await self._finish(client)
+        await self._finish(client, on_progress)
         dead = await self._dead(client)
         by_record: defaultdict[tuple[Part, int], list[Grant]] = defaultdict(list)
         for grant in self.grants:
@@ -134,8 +134,9 @@ class Ledger:
             for complaint in _complaints(grants, dead):
                 self.world.odd(f"{part}@{offset} {complaint}")
 
-    async def _finish(self, client: Client) -> None:
-        last = Member(self, client)
+    async def _finish(self, client: Client, on_progress: Callable[[], None]) -> None:
+        """A long backlog takes longer, so each record's first delivery renews the time limit."""
+        last, delivered = Member(self, client), 0
         until_s = self.world.clock.monotonic() + _STUCK_S
         while True:
             try:
@@ -147,6 +148,9 @@ class Ledger:
                 lags = None
             if lags == [0] * len(self.parts):
                 return
+            if (count := len({(grant.place, grant.offset) for grant in self.grants})) > delivered:
+                delivered, until_s = count, self.world.clock.monotonic() + _STUCK_S
+                on_progress()
             if self.world.clock.monotonic() > until_s:
                 self.world.odd(f"records of the share group are stuck: {lags}")
                 return
