@@ -73,6 +73,7 @@ async def _promote_standby(site: Site, since_s: float, *, is_primary_stopped: bo
     is_forced = env.chance(0.25)
     options = {"is_forced": is_forced, "patience_s": 20.0, "step": no_progress}
     await env.command(lambda store: promote_standby(store, **env.tools, **options), site.bucket)
+    fork.is_forced = is_forced
     fork.acknowledged_before_s = -math.inf if is_forced else parent.flushed_before_s(since_s)
     fork.is_atomic = is_primary_stopped and not is_forced and parent.shape.wal_classes == ("object",)
     _stand_alone(site, "failed-over")

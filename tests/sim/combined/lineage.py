@@ -59,6 +59,8 @@ class Fork:
     """Whether the copy has each transaction completely or not at all."""
     complete_s: float = -math.inf
     """When a standby or link finished copying."""
+    is_forced: bool = False
+    """A forced promotion keeps only what the standby has copied, even of the records that its primary inherited."""
     aborts_unmarked: bool = False
     """Whether the copy aborts committed transactions whose markers were not written yet."""
     has_offsets: bool = True
@@ -140,7 +142,7 @@ class Topic:
         for write, time_s in self.acknowledged_s.items():
             if time_s < before_s and not (needs_markers and write.transaction):
                 found.add(write)
-        if self.origin is not None and self.origin[1].complete_s <= before_s:
+        if self.origin is not None and self.origin[1].complete_s <= before_s and not self.origin[1].is_forced:
             ancestor, fork = self.origin
             found |= ancestor.required(fork.acknowledged_before_s, needs_markers=fork.aborts_unmarked)
         return found

@@ -44,6 +44,13 @@ def test_a_branch_has_exactly_the_records_from_before_the_fork(parent):
     assert "has the offset 0" in anomalies(branch_of(parent), (7, "before"))[0]
 
 
+@pytest.mark.parametrize(("is_forced", "lost"), [(False, 1), (True, 0)])
+def test_only_a_forced_promotion_may_lose_what_the_primary_inherited(parent, is_forced, lost):
+    write(parent, "inherited", 5)
+    fork = Fork(acknowledged_before_s=-math.inf, sent_before_s=30.0, is_atomic=False, is_forced=is_forced)
+    assert len(anomalies(branch_of(parent).forked(fork))) == lost
+
+
 def test_a_parent_never_serves_the_records_of_its_branch(parent):
     assert "outside" in anomalies(parent, write(branch_of(parent), "experiment", 30))[0]
 
