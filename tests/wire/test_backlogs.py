@@ -115,12 +115,18 @@ def test_a_backlog_keeps_its_order_in_a_move_of_which_no_gateway_has_learnt(tmp_
 def test_a_listing_of_all_topics_does_not_resume_a_paused_producer(tmp_path):
     with three_nodes(tmp_path, "file") as site:
         site.create("events")
+        site.place(range(NODES))
         producer = Producer({"bootstrap.servers": site.cluster.bootstrap, "log_level": 0})
 
         def leaders():
             return {one.leader for one in producer.list_topics(timeout=PATIENCE_S).topics["events"].partitions.values()}
 
-        until(lambda: -1 not in leaders(), "the partitions have leaders")
+        # librdkafka lists topics over any of its connections. One without a batch would pass for a consumer's.
+        until(lambda: len(leaders() - {-1}) == NODES, "each broker leads a partition")
+        for number in range(PARTITIONS):
+            producer.produce("events", b"record", partition=number)
+        assert producer.flush(PATIENCE_S) == 0
+        assert {node for node, _ in site.writers["events"].values()} == set(range(NODES))
         with patch("raylog.gateway.redirects.switches.Switches.is_paused", return_value=True):
-            assert leaders() == {-1}
+            assert [leaders() for _ in range(20)] == [{-1}] * 20
         assert -1 not in leaders()
