@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Literal
 
 import ray
 
+from raylog.actors import ray_internals
 from raylog.actors.asking import ask_ray
 from raylog.actors.controller_client import RayControllerClient
 from raylog.actors.head_probe import HeadProbe
@@ -19,8 +20,9 @@ from raylog.actors.nodes import HEAD_RESOURCE
 from raylog.actors.process.constructor import constructing
 from raylog.actors.process.loop_thread import LoopThread, freeze_heap
 from raylog.actors.process.node_metrics import NodeMetrics, keep_merging, serve_metrics
+from raylog.actors.process.ray_logs import delete_old_logs
 from raylog.actors.process.registry_process import keep_registry, sockets_folder
-from raylog.actors.process.spares import delete_old_logs, keep_spares
+from raylog.actors.process.spares import keep_spares
 from raylog.actors.ray_settings import missing_on_this_node
 from raylog.actors.role import allow_open_files, make_private, metrics_dir, other_nodes, set_up_role
 from raylog.actors.role_keepers import RayControllerKeeper
@@ -170,7 +172,7 @@ class GatewayActor:
 
     async def _delete_old_logs(self) -> None:
         if self._index == 0:
-            await delete_old_logs(self._setup.clock, self._setup.log)
+            await delete_old_logs(ray_internals.logs_folder(), self._setup.clock, self._setup.log)
 
     async def _merge_metrics(self) -> None:
         if self._index == 0:

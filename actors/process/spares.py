@@ -7,20 +7,12 @@ This module only counts the spares, and asks the raylet for another when there a
 - Spares start one at a time, after a quiet period in which no other process has started or exited. Starting a spare
   costs 1.5 s of CPU time, which restarting roles need more urgently.
 - Spares are optional: without one, a role starts in a new process. Failed requests are logged and retried.
-
-This module also deletes the logs of exited workers and commands. Ray would keep these files, up to four per process,
-for its whole session.
 """
 
 import asyncio
 import os
-import re
 from collections.abc import Mapping
-from contextlib import suppress
-from pathlib import Path
-from typing import Final
 
-import psutil
 import ray
 
 from raylog.actors import ray_internals
@@ -43,14 +35,6 @@ _PATIENCE_S_MAX = 3600.0
 _KEEP_ALIVE_S = 24 * 3600
 """After this much idle time, Ray may kill a spare worker to free its CPUs. The spare is then replaced."""
 _ASK_TIMEOUT_S = 5.0
-_LOG_CLEANUP_INTERVAL_S: Final = 3600.0
-_LOG_RETENTION_MS: Final = 24 * 3600 * 1000
-"""How long an exited process's log is kept after its last write."""
-_FOLDERS: Final = (".", "old", "events", "export_events")
-_PROCESS_LOG_NAME: Final = re.compile(
-    r"(worker-[0-9a-f-]+-|python-core-(worker|driver)-[0-9a-f]+_|event_(CORE_WORKER|EXPORT_TASK)_)"
-    r"(?P<pid>[0-9]+)\.(log|out|err)(\.[0-9]+)?"
-)
 
 
 class SparePool:
@@ -148,28 +132,3 @@ def _raylet_address() -> str:
     if not node:
         raise RetryError("This node has not registered with Ray yet.")
     return f"{node['NodeManagerAddress']}:{node['NodeManagerPort']}"
-
-
-async def delete_old_logs(clock: Clock, log: RoleLogger) -> None:
-    """Delete the old logs of this node's exited Ray processes every hour, until cancelled."""
-    folder = ray_internals.logs_folder()
-    while True:
-        deleted = await asyncio.to_thread(delete_logs_of_the_dead, folder, clock.wall_ms() - _LOG_RETENTION_MS)
-        if deleted:
-            log.info("deleted the logs of exited Ray workers", extra=fields(files=deleted))
-        await clock.sleep(_LOG_CLEANUP_INTERVAL_S)
-
-
-def delete_logs_of_the_dead(folder: Path, before_ms: int) -> int:
-    """Delete the logs of exited processes that were last written before ``before_ms``. Return the number of files
-    deleted."""
-    deleted = 0
-    for path in (path for name in _FOLDERS for path in (folder / name).glob("*")):
-        found = _PROCESS_LOG_NAME.fullmatch(path.name)
-        if found is None or psutil.pid_exists(int(found["pid"])):
-            continue
-        with suppress(OSError):  # another Ray node on this machine may have deleted the file
-            if path.stat().st_mtime * 1000 < before_ms:
-                path.unlink()
-                deleted += 1
-    return deleted

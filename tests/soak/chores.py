@@ -11,7 +11,7 @@ from confluent_kafka.admin import ResourceType
 from pyiceberg.exceptions import CommitFailedException, NoSuchTableError
 from pyiceberg.table import Table
 
-from raylog.actors.process.spares import delete_logs_of_the_dead
+from raylog.actors.process.ray_logs import delete_logs_of_the_dead
 from raylog.lab.clients.client import Place
 from raylog.lab.history.journal import Journal
 from raylog.tables.catalog import open_catalog

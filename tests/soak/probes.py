@@ -2,6 +2,7 @@
 
 import os
 import re
+import sys
 import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
@@ -33,6 +34,7 @@ class Probes:
     """Takes the readings, and counts the background events that they reveal."""
 
     def __init__(self, cluster: SoakCluster, bootstrap: str, events: Events) -> None:
+        assert "ray" not in sys.modules, "Ray reads its authentication settings when it is imported"
         os.environ.update({name: value for name, value in cluster.environment.items() if name.startswith("RAY_AUTH")})
         from ray._private.services import _get_gcs_client_options
         from ray._raylet import GcsClient, GlobalStateAccessor

@@ -3,7 +3,7 @@
 import os
 from pathlib import Path
 
-from raylog.actors.process.spares import delete_logs_of_the_dead
+from raylog.actors.process.ray_logs import delete_logs_of_the_dead
 
 WORKER = "0a" * 28
 GONE = 2**22 + 1
