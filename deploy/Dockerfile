@@ -13,8 +13,6 @@ RUN apt-get update \
 
 WORKDIR /source
 COPY pyproject.toml README.md LICENSE constraints.txt hatch_build.py compile_modules.py ./
-COPY cluster.yaml ./
-COPY deploy/aws/cluster-fsx.yaml deploy/aws/
 COPY raylog raylog
 COPY actors actors
 COPY gateway gateway

@@ -1,6 +1,7 @@
 """Fills in one of the example cluster files with a stack's resources.
 
-The YAML files in this folder are links to those examples, so that a wheel contains them.
+The YAML files in this folder are copies of those examples. A build then needs no files from outside the package, and a
+user who edits the checkout's examples does not change the result.
 """
 
 import re
@@ -12,7 +13,6 @@ from typing import Any, Final
 import yaml
 
 from raylog.cli.aws.stack import Stack
-from raylog.model.errors import InvalidError
 
 _ZONE: Final = "ray.io/availability-zone"
 _HEADER: Final = """\
@@ -26,15 +26,10 @@ _HEADER: Final = """\
 def cluster_text(stack: Stack) -> str:
     """Return the stack's cluster file."""
     example = "cluster-fsx.yaml" if stack.file_server else "cluster.yaml"
-    try:
-        cluster = yaml.safe_load(files(__package__).joinpath(example).read_bytes())
-        _set_provider(cluster, stack)
-        _set_nodes(cluster, stack)
-        _set_commands(cluster, stack)
-    except (OSError, yaml.YAMLError, LookupError, TypeError, ValueError) as error:
-        raise InvalidError(
-            f"The checkout's {example} is missing, or no longer describes three zones on AWS: restore it with Git."
-        ) from error
+    cluster = yaml.safe_load(files(__package__).joinpath(example).read_bytes())
+    _set_provider(cluster, stack)
+    _set_nodes(cluster, stack)
+    _set_commands(cluster, stack)
     # Each command stays on one line.
     body: str = yaml.safe_dump(cluster, sort_keys=False, width=1000)
     return _HEADER.format(stack=stack, example=example) + body
@@ -74,6 +69,6 @@ def _set_commands(cluster: dict[str, Any], stack: Stack) -> None:
 
 
 def _replace(commands: list[str], pattern: str, value: str) -> None:
-    """Replace the pattern in the one command that has it. Raise ValueError unless there is exactly one."""
+    """Replace the pattern in the one command that has it."""
     (at,) = (at for at, command in enumerate(commands) if re.search(pattern, command))
     commands[at] = re.sub(pattern, lambda _: value, commands[at])

@@ -280,11 +280,8 @@ def test_the_name_of_another_cluster_is_refused(account, capsys):
     assert "create a stack with another name" in refusal(capsys, "raylog", "--overwrite")
 
 
-@pytest.mark.parametrize("text", ["", "provider: {type: local}", "a: [", None])
-def test_an_example_that_was_rewritten_is_explained(account, capsys, monkeypatch, tmp_path, text):
-    account.create_stack("orders")
-    (tmp_path / "package").mkdir()
-    if text is not None:
-        (tmp_path / "package/cluster.yaml").write_text(text)
-    monkeypatch.setattr("raylog.cli.aws.cluster_text.files", lambda _: tmp_path / "package")
-    assert "restore it with Git" in refusal(capsys, "orders")
+@pytest.mark.parametrize("example", [REPOSITORY / "cluster.yaml", REPOSITORY / "deploy/aws/cluster-fsx.yaml"])
+def test_the_package_has_a_copy_of_each_example(example):
+    copy = REPOSITORY / "raylog/cli/aws" / example.name
+    assert not copy.is_symlink(), "a Dockerfile that copies only the package would lack the link's target"
+    assert copy.read_text() == example.read_text(), f"run: cp {example} {copy}"
