@@ -168,11 +168,6 @@ class TopicTable:
         return self.table.schema().as_arrow()
 
     @property
-    def has_capitals(self) -> bool:
-        """Whether a column at any depth has a capital letter in its name."""
-        return any(name != name.lower() for name in self.table.schema().column_names)
-
-    @property
     def has_own_folder(self) -> bool:
         """Whether the table's directory is exclusive to this table."""
         return bool(self.table.location().endswith(f"-{self.table.properties[_TOPIC_ID]}"))

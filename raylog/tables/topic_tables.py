@@ -6,7 +6,6 @@ records beyond the main table's offsets, and skips them to avoid duplicates.
 
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -71,9 +70,6 @@ class TopicTables:
         self._is_s3_tables = is_s3_tables(catalog, namespace)
         name = table_name(topic.lower() if self._is_s3_tables else topic)
         table, place = TopicTable.find(catalog, (*namespace, name), owner)
-        # One capital letter hides a table in S3 Tables from Athena. If it already has one, lower case would not help.
-        if settings.table_column_names == "auto" and self._is_s3_tables and not (table and table.has_capitals):
-            settings = replace(settings, table_column_names="lower")
         self._columns = partial(Columns.of, settings, topic, registry)
         first = self._columns().first  # this also validates the settings
         self.main = table or TopicTable.create(catalog, place, owner, first)

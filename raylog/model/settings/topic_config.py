@@ -182,9 +182,9 @@ TOPIC_CONFIGS: Final = table(
          check=one_of("off", "iceberg")),
     _key("raylog.table.column.names", _S, "keep",
          "How new columns of the topic's Iceberg table are named, at any depth. 'keep' uses the field's name, and "
-         "'lower' converts it to lower case. 'auto' means 'lower' for a table in Amazon S3 Tables that has no capital "
-         "letters in its columns, and otherwise 'keep'. Existing columns are never renamed.",
-         check=one_of("auto", "keep", "lower"), since=COLUMN_NAMES_SINCE),
+         "'lower' converts it to lower case, which Athena needs in Amazon S3 Tables. Existing columns are never "
+         "renamed.",
+         check=one_of("keep", "lower"), since=COLUMN_NAMES_SINCE),
     _key("raylog.table.delay.ms", _L, 60_000,
          "How often new records are added to the topic's Iceberg table. A longer interval produces fewer, larger "
          "files.",
@@ -308,7 +308,7 @@ class TopicConfig:
     """Empty: the cluster's default class."""
     produce_path: ProducePath
     table: Literal["off", "iceberg"]
-    table_column_names: Literal["auto", "keep", "lower"]
+    table_column_names: Literal["keep", "lower"]
     table_delay_ms: int
     table_deletes: Literal["position", "copy-on-write"]
     table_hold_bytes: int

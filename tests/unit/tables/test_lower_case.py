@@ -75,7 +75,7 @@ def test_declared_fields_get_one_column_each(catalog, is_avro):
 
 @pytest.mark.long
 def test_an_existing_table_keeps_its_columns_until_the_user_renames_them(catalog):
-    write(catalog, (b"k", {"orderId": 1}), **{"column.names": "auto"})
+    write(catalog, (b"k", {"orderId": 1}), **{"column.names": "keep"})
     write(catalog, (b"k", {"orderId": 2, "shopId": 7}))
     assert read(catalog, "orderId", "shopid") == [(1, None), (2, 7)]
     with catalog.load_table("shop.orders").update_schema() as update:

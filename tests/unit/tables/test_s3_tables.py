@@ -63,28 +63,11 @@ def test_an_existing_table_loses_the_defaults_that_do_not_suit_the_service(catal
     assert defaults.isdisjoint(open_tables(catalog).main.table.properties)
 
 
-@pytest.mark.parametrize(
-    ("existing", "setting", "column"),
-    [
-        (None, "auto", "orderid"),
-        (None, "keep", "orderId"),
-        ({"user": {"name": "a"}}, "auto", "orderid"),
-        ({"user": [{"firstName": "a"}]}, "auto", "orderId"),
-        ({"user": [{"firstName": "a"}]}, "lower", "orderid"),
-    ],
-)
-def test_new_columns_do_not_hide_a_table_from_athena(catalog, existing, setting, column):
-    if existing:
-        open_tables(catalog).add(records([existing]), {0: 1})
+@pytest.mark.parametrize(("settings", "column"), [({}, "orderId"), ({"column.names": "lower"}, "orderid")])
+def test_columns_lose_their_capitals_only_on_request(catalog, settings, column):
     catalog.properties |= BUCKETS[2]
-    open_tables(catalog, **{"column.names": setting}).add(records([{"orderId": 7}], first=1), {0: 2})
+    open_tables(catalog, **settings).add(records([{"orderId": 7}]), {0: 1})
     assert catalog.load_table("shop.orders").schema().fields[-1].name == column
-
-
-def test_columns_keep_their_capitals_by_default(catalog):
-    catalog.properties |= BUCKETS[2]
-    open_tables(catalog).add(records([{"orderId": 7}]), {0: 1})
-    assert catalog.load_table("shop.orders").schema().fields[-1].name == "orderId"
 
 
 @pytest.mark.parametrize(("location", "deletes"), [("s3://a1-b2--table-s3", False), ("s3://a/b--table-s3", True)])
