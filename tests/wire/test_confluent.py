@@ -14,12 +14,15 @@ RECORDS = 500
 
 def produce(cluster, topic, values, *, partition=None, **config):
     """Produce and wait for every acknowledgement; the delivered messages in order."""
+    return produce_with(Producer({"bootstrap.servers": cluster.bootstrap, **config}), topic, values, partition)
+
+
+def produce_with(producer, topic, values, partition=None):
     delivered, errors = [], []
 
     def on_delivery(error, message):
         (errors if error else delivered).append(error or message)
 
-    producer = Producer({"bootstrap.servers": cluster.bootstrap, **config})
     for n, value in enumerate(values):
         while True:
             try:
@@ -78,7 +81,9 @@ def test_every_codec_comes_back_byte_for_byte(shared_cluster, new_topic, codec, 
 def test_one_partition_keeps_the_order_of_its_producer(shared_cluster, new_topic, acks):
     topic = new_topic(1)
     values = [b"%06d" % n for n in range(5000)]
-    produce(shared_cluster, topic, values, **{"acks": acks, "linger.ms": 0})
+    # The producer stays open. With acks=0, its kernel may still hold records, which a closed socket can discard.
+    producer = Producer({"bootstrap.servers": shared_cluster.bootstrap, "acks": acks, "linger.ms": 0})
+    produce_with(producer, topic, values)
     (messages,) = consume(shared_cluster, topic, len(values)).values()
     assert [message.value() for message in messages] == values
 
