@@ -20,7 +20,7 @@ from raylog.actors.nodes import HEAD_RESOURCE
 from raylog.actors.process.constructor import constructing
 from raylog.actors.process.loop_thread import LoopThread, freeze_heap
 from raylog.actors.process.node_metrics import NodeMetrics, keep_merging, serve_metrics
-from raylog.actors.process.ray_logs import delete_old_logs
+from raylog.actors.process.old_logs import delete_old_logs
 from raylog.actors.process.registry_process import keep_registry, sockets_folder
 from raylog.actors.process.spares import keep_spares
 from raylog.actors.ray_settings import missing_on_this_node
@@ -172,7 +172,8 @@ class GatewayActor:
 
     async def _delete_old_logs(self) -> None:
         if self._index == 0:
-            await delete_old_logs(ray_internals.logs_folder(), self._setup.clock, self._setup.log)
+            setup = self._setup
+            await delete_old_logs(ray_internals.logs_folder(), setup.run_dir / "logs", setup.clock, setup.log)
 
     async def _merge_metrics(self) -> None:
         if self._index == 0:

@@ -22,8 +22,6 @@ from raylog.model.runtime import system
 
 _KEEP_S: Final = 300.0
 """How long a worker is kept after its latest task has started. By default, tables are written every minute."""
-_AGE_S_MAX: Final = 3600.0
-"""An older worker is not kept again, because its allocators retain more memory with each round of a table."""
 _POOL_SIZE_MAX: Final = 1024
 
 
@@ -38,12 +36,13 @@ class KeptWorker:
         self._expiry: threading.Timer | None = None
         self._first_s = inf
 
-    def keep(self, folder: Path, pool: str, size: int, now_s: float) -> bool:
-        """Keep this process for ``keep_s`` from now, unless it is too old or ``size`` others of the pool are kept.
-        Return whether it is kept."""
+    def keep(self, folder: Path, pool: str, size: int, now_s: float, age_s_max: float = inf) -> bool:
+        """Keep this process for ``keep_s`` from now, unless its first task is older than ``age_s_max`` or ``size``
+        others of the pool are kept. Return whether it is kept."""
         with self._changing:
             self._first_s = min(self._first_s, now_s)
-            if now_s - self._first_s > _AGE_S_MAX:
+            if now_s - self._first_s > age_s_max:
+                self._leave()
                 return False
             self._file = self._file or _join(folder / "task-workers.lock", pool, size)
             if self._file is None:
@@ -58,9 +57,13 @@ class KeptWorker:
 
     def _release(self) -> None:
         with self._changing:
-            if self._file is not None and threading.current_thread() is self._expiry:  # unless just extended
-                self._file.close()
-                self._file = self._reference = None
+            if threading.current_thread() is self._expiry:  # unless just extended
+                self._leave()
+
+    def _leave(self) -> None:
+        if self._file is not None:
+            self._file.close()
+        self._file = self._reference = None
 
 
 def _join(path: Path, pool: str, size: int) -> BinaryIO | None:
@@ -88,4 +91,5 @@ def keep_for_controller(setup: RoleSetup) -> None:
 
 
 def _keep(setup: RoleSetup, role: str, size: int) -> None:
-    _this_worker.keep(setup.run_dir, f"{setup.node_id}/{role}", size, setup.clock.monotonic())
+    pool, age_s_max = f"{setup.node_id}/{role}", setup.limits.controller.task_worker_s_max
+    _this_worker.keep(setup.run_dir, pool, size, setup.clock.monotonic(), age_s_max)

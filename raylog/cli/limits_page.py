@@ -70,9 +70,10 @@ go. These are the known exceptions:
 
 - **Ray does not rotate `events/event_AUTOSCALER.log`** on the head. It gains about 10 KiB for each added node, and 400
   bytes for each round of the autoscaler in which a request for nodes cannot be met. You can truncate it.
-- **Ray's Global Control Service keeps two keys for each former node**, and a placement group for each node that the
-  controller requests. A request is renewed after each `scaling.zone_wait_s`, and when the nodes change. Only a new Ray
-  cluster removes these small entries, and Raylog can start on one without losing records.
+- **Ray's Global Control Service keeps about five entries for each former node**: two keys, and the workers that still
+  ran there. It also keeps a placement group for each node that the controller requests. A request is renewed after each
+  `scaling.zone_wait_s`, and when the nodes change. Only a new Ray cluster removes these small entries, and Raylog can
+  start on one without losing records.
 - **The metadata keeps each former node's name and broker id.** This needs no remedy.
 
 ## Fixed limits

@@ -11,7 +11,7 @@ from confluent_kafka.admin import ResourceType
 from pyiceberg.exceptions import CommitFailedException, NoSuchTableError
 from pyiceberg.table import Table
 
-from raylog.actors.process.ray_logs import delete_logs_of_the_dead
+from raylog.actors.process.old_logs import delete_logs_of_leaders, delete_logs_of_the_dead
 from raylog.lab.clients.client import Place
 from raylog.lab.history.journal import Journal
 from raylog.tables.catalog import open_catalog
@@ -29,6 +29,7 @@ _SCALING_S_MAX = 300
 _MAINTENANCE_EVERY_S = 30
 _SNAPSHOT_AGE_MS = 20_000
 _LOG_RETENTION_S = 20
+_LEADER_LOG_RETENTION_S = 120
 _POLL_INTERVAL_S = 1.0
 _INCREMENTAL_ALTER_CONFIGS = 44
 
@@ -68,13 +69,15 @@ class Restarts(Chore):
 
 
 class LogCleanup(Chore):
-    """Deletes the logs of exited Ray workers as a gateway does, but after seconds instead of a day."""
+    """Deletes old logs as a gateway does, but after seconds or minutes instead of a day or a month."""
 
     def run(self) -> None:
         for _ in self.rounds(_LOG_RETENTION_S):
             for host in list(self.cluster.hosts.values()):
                 for folder in host.disk.glob("ray/session_2*/logs"):
                     delete_logs_of_the_dead(folder, round(1000 * (time.time() - _LOG_RETENTION_S)))
+                for folder in host.disk.glob("raylog-*/logs"):
+                    delete_logs_of_leaders(folder, round(1000 * (time.time() - _LEADER_LOG_RETENTION_S)))
 
 
 class Cloud(Chore):

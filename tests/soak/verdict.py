@@ -65,6 +65,7 @@ KNOWN_GROWTH = (
     # The manual's page of limits states these rates.
     Growth(Measure.RAY_LOG_SIZE, "head", Event.NODE_ADDITION, 10),
     Growth(Measure.GCS_KEYS, "key-value store", Event.NODE_ADDITION, 2),
+    Growth(Measure.GCS_KEYS, "workers", Event.NODE_ADDITION, 3),
     # The controller renews a request for each wait of scaling.zone_wait_s, and a node may take several to boot.
     Growth(Measure.GCS_KEYS, "placement groups", Event.NODE_ADDITION, 5),
 )

@@ -42,6 +42,9 @@ class ControllerLimits:
     checkpoint_slots: int = 500
     """The controller checkpoints the metadata log after this many slots. Above 50,000 partitions, the interval grows
     in proportion to their number."""
+    task_worker_s_max: float = 3600.0
+    """A Ray worker that runs background tasks is no longer kept after this time. Arrow's allocator retains up to a few
+    hundred MiB in a process that has written tables for long."""
     launch_retry_s: float = 1.0
     """Backoff before the controller retries starting a leader process."""
 

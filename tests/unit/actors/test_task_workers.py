@@ -32,9 +32,15 @@ def test_the_reference_is_dropped_after_the_last_task(tmp_path, monkeypatch):
         is_dropped.clear()
 
 
-def test_a_worker_is_kept_for_an_hour_at_most(tmp_path):
-    worker = KeptWorker(0)
-    assert [worker.keep(tmp_path, "controller", 1, now_s) for now_s in (500, 4100, 4101)] == [True, True, False]
+def test_an_old_worker_drops_its_reference_immediately(tmp_path, monkeypatch):
+    class Reference:
+        def __init__(self):
+            references.add(self)
+
+    references, worker = weakref.WeakSet(), KeptWorker(600)
+    monkeypatch.setattr(ray_internals, "reference_to_nothing", Reference)
+    for now_s, is_kept in ((500, True), (4100, True), (4101, False)):
+        assert worker.keep(tmp_path, "controller", 1, now_s, age_s_max=3600) == is_kept == bool(references)
 
 
 def test_an_unusable_run_directory_stops_no_task(tmp_path):
