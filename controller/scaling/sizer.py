@@ -338,14 +338,24 @@ def request_for(view: ClusterView, need: Need, wanted: int) -> SizeRequest:
     missing = max(0, wanted - len(serving))
     cpus, kinds = _usual_cpus(serving), _kinds_wanted(serving, need)
     zones = zones_to_grow(view.zone_sizes, need.by_zone, view.closed_zones)
-    new_nodes = []
+    new_nodes: list[NodeRequest] = []
     for _ in range(missing - len(returning)):
         mounts = next(kinds, {})
-        zone = None if mounts else next(zones, None)  # a WAL's volume may not exist in every zone
+        zone = _zone_with(mounts, view, new_nodes) if mounts else next(zones, None)
         new_nodes.append(NodeRequest(cpus=cpus, mounts=mounts, zone=zone))
     return SizeRequest(
         new_nodes=tuple(new_nodes),
         total=missing + sum(bool(node.cpus) and node.standing is not Standing.LEFT for node in view.nodes),
+    )
+
+
+def _zone_with(mounts: Mapping[str, str], view: ClusterView, requested: list[NodeRequest]) -> str | None:
+    """Return the smallest zone that can grow and in which a worker has these mounts, since a WAL's volume may not exist
+    in every zone."""
+    sizes = view.zone_sizes + Counter(node.zone for node in requested if node.zone is not None)
+    zones = {node.zone for node in view.serving if not node.is_head and mounts.items() <= node.mounts.items()}
+    return min(
+        (zone for zone in sorted(sizes) if zone in zones - view.closed_zones), key=sizes.__getitem__, default=None
     )
 
 

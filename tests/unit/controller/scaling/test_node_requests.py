@@ -1,5 +1,9 @@
 """The planner requests the nodes that the cluster lacks."""
 
+from dataclasses import replace
+
+import pytest
+
 from raylog.controller.scaling.sizer import (
     ClusterView,
     Demand,
@@ -56,6 +60,14 @@ def test_new_nodes_must_support_a_wal_class_only_if_it_is_overloaded():
     nodes = [node("a"), node("b", nfs="vol"), node("c", nfs="vol")]
     assert asked(nodes, 5, nfs=1.0).new_nodes == (NodeRequest(cpus=4.0, mounts={"nfs": "vol"}),) * 2
     assert asked(nodes, 5, nfs=0.5).new_nodes == (PLAIN, PLAIN)
+
+
+@pytest.mark.parametrize(("closed", "zones"), [("", ["x", "y"]), ("x", ["y", "y"]), ("xy", [None, None])])
+def test_a_node_with_a_volume_is_requested_in_a_zone_that_has_it_and_can_grow(closed, zones):
+    nodes = (replace(node("a"), zone="w"), *(replace(node(zone, nfs="vol"), zone=zone) for zone in "xy"))
+    demands = (Demand(kind=Kind.LOAD, wal_class="nfs", use=1.0),)
+    view = ClusterView(nodes=nodes, demands=demands, closed_zones=frozenset(closed))
+    assert [each.zone for each in request_for(view, need_of(view, GOALS), 5).new_nodes] == zones
 
 
 def test_a_new_node_need_not_have_another_nodes_local_disk():
