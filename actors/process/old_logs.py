@@ -1,7 +1,7 @@
 """Deletes the logs that would accumulate on a node.
 
-Ray keeps up to four files for each exited worker or command, for its whole session. Raylog's own logs include one for
-each leader process whose compaction tasks have run on the node, and a cluster that scales keeps using new leader ids.
+Ray keeps up to four files for each exited worker or command, for its whole session. Raylog's own logs include two for
+each leader process that has ever run on the node, which in time may be all leaders of the cluster.
 """
 
 import asyncio

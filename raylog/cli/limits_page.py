@@ -75,6 +75,8 @@ go. These are the known exceptions:
   `scaling.zone_wait_s`, and when the nodes change. Only a new Ray cluster removes these small entries, and Raylog can
   start on one without losing records.
 - **The metadata keeps each former node's name and broker id.** This needs no remedy.
+- **A node keeps about 120 metric series for each leader process that has run on it**, because counters must not go
+  backwards. Leader processes are reused, so their peak number in the cluster bounds this.
 
 ## Fixed limits
 

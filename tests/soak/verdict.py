@@ -30,7 +30,7 @@ class Rule:
 
 RULES = {
     Measure.MEMORY: Rule(noise=4096, share=0.01, settles_s=3600),
-    Measure.THREADS: Rule(noise=3),
+    Measure.THREADS: Rule(noise=3, settles_s=1800),  # thread pools grow to their bounds during bursts
     Measure.DESCRIPTORS: Rule(noise=5, share=0.1),
     Measure.PROCESSES: Rule(noise=3),
     Measure.FILES: Rule(noise=8),
@@ -45,6 +45,7 @@ RULES = {
     Measure.OBJECTS: Rule(noise=20, share=0.3, settles_s=1800),
     Measure.OBJECT_SIZE: Rule(noise=512, share=0.3, settles_s=1800),
     Measure.TABLE_SIZE: Rule(noise=512, share=0.3),
+    # Each leader process that has run on the head leaves about 120 series. Leaders are reused, which bounds that.
     Measure.SERIES: Rule(noise=20, share=0.25),
     Measure.SCRAPE: Rule(noise=20, share=0.5),
     Measure.LIVE: Rule(noise=10, share=0.3),
