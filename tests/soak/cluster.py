@@ -68,6 +68,7 @@ class SoakCluster(AutoscalingRay):
         self._instances = folder / "instances"
         self._booted: set[str] = set()
         self.run_version(sources)
+        self._env["PYTHONPATH"] += os.pathsep + str(Path(__file__).with_name("site"))
         self._env |= {**_RAY_SETTINGS, "TMPDIR": str(self._temporary), "RAY_TMPDIR": str(self._temporary)}
 
     def host(self, name: str) -> Host | None:
