@@ -28,13 +28,27 @@ _PARTITIONS_MAX: Final = 10_000
 class ShareCursor:
     """A share group's read position in one partition, with a lock so that one member per gateway reads at a time."""
 
-    __slots__ = ("__weakref__", "_waiting", "is_taken", "next_offset", "place", "record_bytes")
+    __slots__ = (
+        "__weakref__",
+        "_waiting",
+        "delivered_end",
+        "is_taken",
+        "lock_ms",
+        "next_offset",
+        "place",
+        "record_bytes",
+    )
 
     def __init__(self, place: TopicPartition) -> None:
         self.place = place
         self.next_offset: int | None = None
         """The offset to read next (``raylog.coordination.share.wire.Delivered``). None until the coordinator reports
         it."""
+        self.delivered_end = 0
+        """The end of the records that members have acquired through this gateway. Below it, a read may find records
+        that are finished or locked."""
+        self.lock_ms = 0
+        """The lock duration that the coordinator reported last, for responses that did not involve it."""
         self.record_bytes = _FIRST_RECORD_BYTES
         """The mean size of the records that were read last."""
         self.is_taken = False

@@ -50,10 +50,24 @@ class SharedRecords:
     batches: tuple[_Batch, ...] = ()
     log_end: int = UNSET
     """The end of the partition's records, under the group's isolation level."""
+    records_max: int = 0
+    """How many of the records the member may acquire. ``scan`` has more if some of them may not be available."""
 
     @property
     def record_count(self) -> int:
         return sum([last - first + 1 for first, last in self.scan.runs]) if self.scan is not None else 0
+
+    def split(self, spans: Iterable[Span], records_min: int) -> Iterator[Span]:
+        """Divide acquired ranges at batch boundaries into pieces of at least ``records_min`` records, except for each
+        range's last piece. As in Kafka, only a first delivery is divided."""
+        for span in spans:
+            first = span.first
+            if span.deliveries == 1 and span.last - first >= records_min:
+                for batch in self.batches:
+                    if first + records_min <= batch.first <= span.last:
+                        yield span._replace(first=first, last=batch.first - 1)
+                        first = batch.first
+            yield span._replace(first=first)
 
     def of(self, spans: Sequence[Span]) -> RecordsParts:
         """Return the batches that contain any offset in ``spans``."""
@@ -70,6 +84,14 @@ class Wanted(NamedTuple):
     """Whether ``records_max`` is a strict limit, which may require delivering only part of a batch (KIP-1206)."""
     bytes_max: int
     read_committed: bool
+    reads_ahead: bool = False
+    """Whether to scan beyond ``records_max`` where records were delivered before. The coordinator must then apply the
+    limit."""
+
+    def ahead(self, reading: ShareCursor, offset: int) -> int:
+        """Return how many more records to read from ``offset``, to make up for those that are finished or locked. The
+        read at most doubles, because a released record may lie far behind the others."""
+        return max(0, min(reading.delivered_end - offset, self.records_max)) if self.reads_ahead else 0
 
 
 async def read_shared(
@@ -101,13 +123,14 @@ async def read_shared(
         found[reading.place] = own = _records(
             reading, offsets[reading.place], response, wanted._replace(records_max=left)
         )
-        left -= own.record_count
+        left -= own.records_max
     return found
 
 
 def _request(readings: Sequence[ShareCursor], wanted: Wanted, wait_s: float) -> RawFetch:
     # Avoid reading much more than the member will accept.
-    likely = max(reading.record_bytes for reading in readings) * wanted.records_max * 5 // 4
+    records = wanted.records_max + max(wanted.ahead(reading, reading.next_offset or 0) for reading in readings)
+    likely = max(reading.record_bytes for reading in readings) * records * 5 // 4
     request = RawFetch(int(wait_s * 1000), 1, min(wanted.bytes_max, likely), read_committed=wanted.read_committed)
     request.topics = fetch_codec(_VERSION).encode_topics(
         Position(
@@ -131,10 +154,15 @@ def _records(reading: ShareCursor, offset: int, response: PartitionResult, wante
     if response.error_code is not ErrorCode.none or not response.records:
         return SharedRecords(error=response.error_code)
     records = response.records.join() if isinstance(response.records, RecordsParts) else response.records
-    found = scan(records, offset, response.aborted_transactions or () if wanted.read_committed else (), wanted)
-    if found.record_count:
-        reading.record_bytes = max(1, sum([len(batch.records) for batch in found.batches]) // found.record_count)
-    return replace(found, log_end=response.last_stable_offset if wanted.read_committed else response.high_watermark)
+    aborted = response.aborted_transactions or () if wanted.read_committed else ()
+    found = scan(records, offset, aborted, wanted)
+    count = found.record_count
+    if count:
+        reading.record_bytes = max(1, sum([len(batch.records) for batch in found.batches]) // count)
+    if count >= wanted.records_max and (ahead := wanted.ahead(reading, offset)):
+        found = scan(records, offset, aborted, wanted._replace(records_max=count + ahead))
+    log_end = response.last_stable_offset if wanted.read_committed else response.high_watermark
+    return replace(found, log_end=log_end, records_max=count)
 
 
 def scan(records: Buffer, offset: int, aborted: Iterable[AbortedTransaction], wanted: Wanted) -> SharedRecords:

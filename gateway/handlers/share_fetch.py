@@ -35,6 +35,7 @@ from raylog.gateway.handlers.list_offsets import log_offsets
 from raylog.gateway.handlers.partitions import place_of
 from raylog.gateway.registry import handles
 from raylog.model.acls import Operation, Resource
+from raylog.model.features import SHARE_LIMIT_SINCE
 from raylog.model.ids import TopicPartition
 from raylog.model.runtime.tasks import wait_and_discard
 from raylog.model.settings import group_config
@@ -282,6 +283,7 @@ class _SharedFetch:
             is_strict=self._request.share_acquire_mode == _STRICT,
             bytes_max=self._request.max_bytes,
             read_committed=group_config.value_of(group_config.SHARE_ISOLATION, configs) == group_config.READ_COMMITTED,
+            reads_ahead=self._context.table.metadata_version >= SHARE_LIMIT_SINCE,
         )
 
     async def _starts(self, places: list[TopicPartition]) -> dict[TopicPartition, int]:
@@ -314,6 +316,7 @@ class _SharedFetch:
                 scan=read[place].scan if place in read else None,
                 start=(starts or {}).get(place, UNSET),
                 log_end=read[place].log_end if place in read else UNSET,
+                records_max=read[place].records_max if place in read else 0,
             )
             for place in dict.fromkeys([*acknowledged, *places])
         ]
@@ -334,12 +337,19 @@ class _SharedFetch:
         for one in result.partitions:
             reading = self._session.readings.get(one.place)
             if reading is not None:
-                reading.next_offset = one.next_offset
+                reading.next_offset, reading.lock_ms = one.next_offset, result.lock_ms
             if one.acquired:
-                self._results[one.place] = _Acquired(records=read[one.place].of(one.acquired), acquired=one.acquired)
+                self._results[one.place] = self._acquired(read[one.place], one.acquired)
+                if reading is not None:
+                    reading.delivered_end = max(reading.delivered_end, one.acquired[-1].last + 1)
                 self._count_work(one.place)
             elif one.error is not ErrorCode.none and one.place not in sent:
                 self._results[one.place] = _Acquired(one.error)
+
+    def _acquired(self, read: SharedRecords, spans: Sequence[Span]) -> _Acquired:
+        is_whole = self._request.share_acquire_mode == _STRICT or self._request.batch_size <= 0
+        pieces = spans if is_whole else [*read.split(spans, self._request.batch_size)]
+        return _Acquired(records=read.of(spans), acquired=pieces)
 
     def _count_work(self, place: TopicPartition) -> None:
         context = self._context
@@ -348,13 +358,17 @@ class _SharedFetch:
             context.services.leaders.work.add(topic.name, place.partition, len(self._results[place].records))
 
     def _build_response(self) -> ShareFetchResponse:
-        places = sorted({*self._results, *self._acknowledgement_errors})
+        """List the partitions that have records, errors or acknowledgements. A session's first response lists all."""
+        readings = self._session.readings
+        is_full = self._request.share_session_epoch == NEW
+        places = sorted({*self._results, *self._acknowledgement_errors, *(readings if is_full else ())})
+        lock_ms = self._lock_ms or max([reading.lock_ms for reading in readings.values()], default=0)
         topics = [
             ShareFetchableTopicResponse(topic_id=topic_id, partitions=tuple([self._partition(place) for place in own]))
             for topic_id, own in groupby(places, lambda place: place.topic_id)
         ]
         return response_with(
-            ShareFetchResponse, ErrorCode.none, acquisition_lock_timeout=ms(self._lock_ms), responses=tuple(topics)
+            ShareFetchResponse, ErrorCode.none, acquisition_lock_timeout=ms(lock_ms), responses=tuple(topics)
         )
 
     def _partition(self, place: TopicPartition) -> SharedPartition:

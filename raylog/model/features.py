@@ -54,6 +54,9 @@ STANDBY_CONTROLLER_SINCE: Final = 16
 """The first version with a standby controller. Earlier roles would not call it, and would fence it and its leaders."""
 COLUMN_NAMES_SINCE: Final = 16
 """The first version with ``raylog.table.column.names``. Earlier table tasks would ignore it."""
+SHARE_LIMIT_SINCE: Final = 16
+"""The first version in which a share group's coordinator limits the records that a fetch acquires. Earlier ones would
+acquire all that the gateway has read."""
 
 FEATURES_BY_VERSION: Final = {
     6: "manual replica assignments, replication factors, per-broker settings, client metrics subscriptions",
@@ -71,7 +74,8 @@ FEATURES_BY_VERSION: Final = {
     15: "the relay between zones; redirects for producers with a backlog, so that added nodes relieve an overload; "
     "less CPU time for small batches; raylog.table.json and raylog.table.siblings",
     16: "restarts of hung gateways and controllers, and other brokers for their clients; the standby controller, "
-    "with which a cluster survives the loss of the head's zone; raylog.table.column.names",
+    "with which a cluster survives the loss of the head's zone; raylog.table.column.names; full responses for share "
+    "consumers that get records again",
 }
 """The features that each metadata version introduces."""
 

@@ -322,6 +322,7 @@ class Member:
             return
         asked_s = self._begin(judged)
         gone = sorted(self._read - wanted)
+        records_max, is_strict = self._client.rng.choice((2, 10, 500)), self._client.rng.choice((0, 1))
         answer = await self._client.ask(
             _FETCH,
             "ShareFetch",
@@ -331,9 +332,9 @@ class Member:
             max_wait=ms(300),
             min_bytes=1,
             max_bytes=1 << 20,
-            max_records=self._client.rng.choice((2, 10, 500)),
+            max_records=records_max,
             batch_size=10,
-            share_acquire_mode=self._client.rng.choice((0, 1)),
+            share_acquire_mode=is_strict,
             topics=self._topics(_FETCH, "Fetch", judged, wanted - self._read if epoch >= 0 else set()),
             forgotten_topics_data=tuple(
                 part_of(_FETCH, "ForgottenTopic", topic_id=topic_id, partitions=(number,)) for topic_id, number in gone
@@ -346,6 +347,9 @@ class Member:
         parts = [(topic.topic_id, part) for topic in answer.responses for part in topic.partitions]
         errors = {(topic_id, part.partition_index): ErrorCode(part.acknowledge_error_code) for topic_id, part in parts}
         self._told(judged, errors, asked_s)
+        count = sum(span.last_offset - span.first_offset + 1 for _, part in parts for span in part.acquired_records)
+        if is_strict and count > records_max:
+            self._world.odd(f"{self._client.name} acquired {count} records, with a strict limit of {records_max}")
         for topic_id, part in parts:
             self._take((topic_id, part.partition_index), part, asked_s)
 

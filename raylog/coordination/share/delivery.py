@@ -25,7 +25,7 @@ from raylog.coordination.internal import ClientRequest
 from raylog.coordination.messages import Refused
 from raylog.coordination.records import Part
 from raylog.coordination.share.group import ShareGroup, Waiting
-from raylog.coordination.share.partition import Rules, SharePartition, Span
+from raylog.coordination.share.partition import RECORDS_UNLIMITED, Rules, SharePartition, Span, record_count
 from raylog.coordination.share.wire import (
     NOTHING_FREE,
     UNSET,
@@ -66,7 +66,10 @@ def fetch(
     chosen = _partitions_to_deliver(group, request, demands, _rules(collector))
     if chosen is not None:
         demands = [demand if demand.place in chosen else replace(demand, scan=None) for demand in demands]
-    delivered = [_deliver(collector, group, request, demand) for demand in demands]
+    delivered, left = [], request.max_records or RECORDS_UNLIMITED
+    for demand in demands:
+        delivered.append(_deliver(collector, group, request, demand, left))
+        left -= record_count(delivered[-1].acquired)
     return delivery_response(delivered, collector.setting(group_config.SHARE_LOCK))
 
 
@@ -118,7 +121,9 @@ def _holder(request: ShareFetchRequest) -> str:
     return request.member_id or ""
 
 
-def _deliver(collector: EffectCollector, group: ShareGroup, request: ShareFetchRequest, demand: Demand) -> Delivered:
+def _deliver(
+    collector: EffectCollector, group: ShareGroup, request: ShareFetchRequest, demand: Demand, records_max: int
+) -> Delivered:
     place, holder = demand.place, _holder(request)
     if place not in group.partitions and not _begin(collector, group, demand):
         is_known = place.topic_id in collector.topics.by_id
@@ -137,7 +142,12 @@ def _deliver(collector: EffectCollector, group: ShareGroup, request: ShareFetchR
         acquired: list[Span] = []
         if demand.scan is not None:
             acquired = partition.acquire(
-                holder, demand.scan, rules, is_repeated=is_retry(request), log_end=demand.log_end
+                holder,
+                demand.scan,
+                rules,
+                is_repeated=is_retry(request),
+                log_end=demand.log_end,
+                records_max=records_max,
             )
     next_offset = partition.next_offset(rules)
     return Delivered(

@@ -33,6 +33,7 @@ FREE: Final = 0
 REJECTED: Final = -1
 EXHAUSTED: Final = -2
 """The state of a record that is dead because it has reached the delivery count limit."""
+RECORDS_UNLIMITED: Final = 2**31 - 1
 _BACKOFF_HOLDER: Final = re.compile(r"backoff:(\d+)")
 """Matches the holder name of a lock that only delays a released record's redelivery, and captures the delay in
 milliseconds. A member's session name never matches, because it contains slashes."""
@@ -190,39 +191,48 @@ class SharePartition:
     # Delivery
 
     def acquire(
-        self, member_id: str, scan: Scan, rules: Rules, *, is_repeated: bool = False, log_end: int = -1
+        self,
+        member_id: str,
+        scan: Scan,
+        rules: Rules,
+        *,
+        is_repeated: bool = False,
+        log_end: int = -1,
+        records_max: int = RECORDS_UNLIMITED,
     ) -> list[Span]:
         """Lock available records for a member within ``scan``, the offsets that a gateway has read. Return the locked
-        offset ranges in ascending order. Fewer records are locked if the in-flight limit is reached, or if some have
-        failed repeatedly. The delivery count of each locked record increases by one.
+        offset ranges in ascending order. At most ``records_max`` are locked, and fewer if the in-flight limit is
+        reached, or if some have failed repeatedly. The delivery count of each locked record increases by one.
 
         ``is_repeated`` marks the retry of a request that got no response. If the member's latest acquisition has
         records in ``scan``, only those are returned again, with their delivery counts unchanged. ``log_end`` is the
         end of the records that the gateway could read.
         """
-        again = self.locked_last(member_id, scan) if is_repeated else []
+        again = [*_first_records(self.locked_last(member_id, scan), records_max)] if is_repeated else []
         lock = self._new_lock(member_id)
         for first, last in scan.gaps():
             self._change(first, last, lambda span: None if span.state == FREE else span)
         # Repeat a lost delivery exactly. Add no other records, because they might have to be delivered on their own.
         acquired = self._store([part._replace(state=lock) for part in again]) or self._deliver(
-            scan, lock, rules, log_end
+            scan, lock, rules, log_end, records_max
         )
         self._forget_unused_locks()
         return _joined(acquired)
 
-    def _deliver(self, scan: Scan, lock: int, rules: Rules, log_end: int) -> list[Span]:
+    def _deliver(self, scan: Scan, lock: int, rules: Rules, log_end: int, records_max: int) -> list[Span]:
         if all(span.deliveries < rules.threshold for span in self.spans):
             self.throttle = Throttle()
         has_new = scan.first <= self.end <= scan.last
         free = [] if has_new and self.throttle.is_turn_of_new else self._in_state(FREE, scan)
+        free = [*_first_records(free, records_max)]
         chosen = _delivered_together(free, rules, self.throttle)
         acquired = self._store([part._replace(deliveries=part.deliveries + 1, state=lock) for part in chosen])
         if _any_throttled(free, rules):
             self.throttle.is_turn_of_new = self.end < log_end
         elif has_new:
             self.throttle.is_turn_of_new = False
-            acquired += self._begin(scan, lock, rules.locks_max - self.unfinished)
+            room = min(rules.locks_max - self.unfinished, records_max - record_count(acquired))
+            acquired += self._begin(scan, lock, room)
         return acquired
 
     def _store(self, parts: list[Span]) -> list[Span]:
@@ -462,12 +472,19 @@ def _delivered_together(free: Sequence[Span], rules: Rules, throttle: Throttle) 
         yield from takewhile(lambda span: span.deliveries < rules.threshold, free)
         return
     alike = [*takewhile(lambda span: span.deliveries == deliveries, free)]
-    left = throttle.records_max(free[0].first, record_count(alike), deliveries, rules.deliveries_max)
-    for span in alike:
-        yield span._replace(last=min(span.last, span.first + left - 1))
-        left -= span.last - span.first + 1
-        if left <= 0:
+    offsets = range(alike[0].first, alike[-1].last + 1)
+    yield from _first_records(
+        alike, throttle.records_max(offsets, record_count(alike), deliveries, rules.deliveries_max)
+    )
+
+
+def _first_records(spans: Iterable[Span], count: int) -> Iterator[Span]:
+    """Yield the offset ranges of the first ``count`` records in ``spans``."""
+    for span in spans:
+        if count <= 0:
             return
+        yield span._replace(last=min(span.last, span.first + count - 1))
+        count -= span.last - span.first + 1
 
 
 def _released(span: Span, rules: Rules) -> Span | None:

@@ -31,13 +31,22 @@ class Throttle:
     """The offsets whose last attempt was not counted. Each is spared only once."""
     is_turn_of_new: bool = False
     """Whether new records are delivered next, so that they do not wait for all throttled ones."""
+    suspects: range = range(0)
+    """The offsets of the failing batch that is being halved."""
+    suspect_records: int = 0
+    """The number of records in that batch before it was first halved."""
 
-    def records_max(self, first_offset: int, count: int, deliveries: int, deliveries_max: int) -> int:
-        """Return how many to deliver of ``count`` throttled records that have each failed ``deliveries`` times."""
-        if first_offset <= max(self.spared, default=-1):
+    def records_max(self, offsets: range, count: int, deliveries: int, deliveries_max: int) -> int:
+        """Return how many to deliver of ``count`` throttled records within ``offsets``, each of which has failed
+        ``deliveries`` times."""
+        if offsets.start <= max(self.spared, default=-1):
             return 1
-        halvings = deliveries - throttle_threshold(deliveries_max) + 1
-        return max(self.batch_records, 0 if deliveries >= deliveries_max - 1 else count >> halvings)
+        if deliveries >= deliveries_max - 1:
+            return self.batch_records
+        halved = deliveries - throttle_threshold(deliveries_max)
+        if offsets.start not in self.suspects:
+            self.suspects, self.suspect_records = offsets, count << halved
+        return max(self.batch_records, self.suspect_records >> (halved + 1))
 
     def accepted(self, waiting: int) -> None:
         """Record that a member has accepted throttled records, and that ``waiting`` await their last attempt."""

@@ -6,6 +6,8 @@ It is Kafka's ShareFetch version 1, with these conventions:
   gateway has read, and is followed by ``_HAVE_RECORDS`` for each subrange that holds records. ``_BEGIN`` gives the
   start offset to use if the group has no state for the partition yet, and as its last offset the end of the log.
 - Session epoch -1 closes the member's session. Other epochs are ignored, because gateways manage the sessions.
+- ``max_records`` limits the acquired records of all partitions together, and 0 means no limit. Coordinators ignore it
+  before ``SHARE_LIMIT_SINCE``.
 - A ``batch_size`` of 1 marks the retry of a request that got no response.
 - A ``max_wait`` above 0 means that the member is waiting for records to become available. Each partition then has one
   ``_KNOWN`` batch, with the offset from which the member is reading.
@@ -99,6 +101,8 @@ class Demand:
     """The start offset to use if the group has no state for the partition yet."""
     log_end: int = UNSET
     """The end of the records that the gateway could read."""
+    records_max: int = 0
+    """What this partition adds to the request's limit on acquired records. Only the sum is sent."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -130,6 +134,7 @@ def delivery_request(
     ``is_final`` closes the member's session and releases its unacknowledged records. ``is_repeated`` marks the retry of
     a request that got no response but may have been applied.
     """
+    demands = list(demands)
     topics = [
         FetchTopic(topic_id=topic_id, partitions=tuple(map(_asked, own)))
         for topic_id, own in groupby(demands, lambda demand: demand.place.topic_id)
@@ -140,7 +145,7 @@ def delivery_request(
         share_session_epoch=i32(_FINAL if is_final else 0),
         max_wait=ms(0),
         min_bytes=i32(0),
-        max_records=i32(0),
+        max_records=i32(sum([demand.records_max for demand in demands])),
         batch_size=i32(is_repeated),
         topics=tuple(topics),
         forgotten_topics_data=(),

@@ -38,6 +38,26 @@ def partition() -> SharePartition:
     return SharePartition(topic="orders", end=0)
 
 
+def test_a_failing_batch_halves_with_each_attempt(partition) -> None:
+    rules, sizes = Rules(deliveries_max=6), []
+    while (offset := partition.next_offset(rules)) < 16:
+        (span,) = partition.acquire("a", everything(offset, 15), rules)
+        sizes.append(span.last - span.first + 1)
+        partition.acknowledge("a", [acknowledgement(span.first, span.last, Verdict.RELEASE)], rules)
+    half = [8, *[4, 1, 1, 1, 1] * 2]
+    assert sizes == [16, 16, 16, *half, *half]
+
+
+def test_records_beyond_the_limit_stay_available(partition) -> None:
+    rules = Rules()
+    partition.acquire("a", everything(0, 9), rules)
+    partition.release_session("a", rules)
+    assert ranges(partition.acquire("b", everything(0, 19), rules, records_max=4)) == [(0, 3, 2)]
+    assert ranges(partition.acquire("b", everything(4, 19), rules, records_max=8)) == [(4, 9, 2), (10, 11, 1)]
+    assert partition.next_offset(rules) == 12
+    assert ranges(partition.acquire("b", everything(4, 19), rules, is_repeated=True, records_max=2)) == [(4, 5, 2)]
+
+
 def test_each_record_goes_to_one_member(partition) -> None:
     rules = Rules()
     assert ranges(partition.acquire("a", everything(0, 9), rules)) == [(0, 9, 1)]
