@@ -285,6 +285,10 @@ async def _group(
     asked: DescribeShareGroupOffsetsRequestGroup,
     group: DescribeShareGroupOffsetsResponseGroup,
 ) -> DescribeShareGroupOffsetsResponseGroup:
+    # An unknown group has no offsets. A request for all topics still gets the error, by which the autoscaling policy of
+    # ``raylog.data.serve`` tells a group that has not started from one without lag.
+    if group.error_code is ErrorCode.group_id_not_found and asked.topics is not None:
+        group = replace(group, error_code=ErrorCode.none, error_message=None, topics=())
     if group.error_code is not ErrorCode.none:
         return group
     topics = [topic for topic in group.topics if context.may(Operation.DESCRIBE, Resource.TOPIC, topic.topic_name)]
@@ -325,13 +329,13 @@ def _asked_topic(
 ) -> DescribeShareGroupOffsetsResponseTopic:
     """Build the DescribeShareGroupOffsets result for one requested topic, from all of the group's offsets (``known``).
 
-    A partition that the group has not started reading gets the offset -1. An unknown or unauthorized topic gets errors.
+    A partition that the group has not started reading gets the offset -1, even if it does not exist. An unauthorized
+    topic gets errors.
     """
     name = asked.topic_name
     route = context.router.topic(name)
-    error = ErrorCode.none if route is not None else ErrorCode.unknown_topic_or_partition
-    if not context.may(Operation.DESCRIBE, Resource.TOPIC, name):
-        error = ErrorCode.topic_authorization_failed
+    may_describe = context.may(Operation.DESCRIBE, Resource.TOPIC, name)
+    error = ErrorCode.none if may_describe else ErrorCode.topic_authorization_failed
     missing = {
         at: DescribeShareGroupOffsetsResponsePartition(
             partition_index=i32(at), start_offset=i64(-1), leader_epoch=i32(0), error_code=error
@@ -340,6 +344,6 @@ def _asked_topic(
     }
     return DescribeShareGroupOffsetsResponseTopic(
         topic_name=topic_name(name),
-        topic_id=None if route is None or error is not ErrorCode.none else route.topic_id,
+        topic_id=route.topic_id if route is not None and may_describe else None,
         partitions=tuple([known.get((name, at), missing[at]) for at in asked.partitions]),
     )

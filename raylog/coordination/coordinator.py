@@ -169,9 +169,12 @@ _ALLOWS_EMPTY_GROUP_ID: Final = (
     OffsetFetchRequest,
     DescribeGroupsRequest,
     DeleteGroupsRequest,
+    ConsumerGroupHeartbeatRequest,
+    ShareGroupHeartbeatRequest,
+    StreamsGroupHeartbeatRequest,
 )
-"""The requests that may have an empty string as their group id. Old clients store offsets under that id, but no member
-can join it."""
+"""The requests that do not get INVALID_GROUP_ID for an empty group id. Old clients store offsets under that id, but no
+member can join it: the heartbeats' validators reject it with INVALID_REQUEST."""
 
 
 class GroupCoordinator:
@@ -356,8 +359,11 @@ class GroupCoordinator:
                 groups_of.setdefault(producer_id, {})[group.group_id] = None
 
         groups = [self.groups[group_id] for group_id in groups_of.pop(producer_id, ()) if has_staged(group_id)]
+        epochs = {epoch for group in groups for epoch, _ in self.offsets[group.group_id].pending[producer_id].values()}
+        is_late = epochs and not any(map(event.marker.ends, epochs))
+        code = ErrorCode.invalid_producer_epoch if is_late else ErrorCode.none
         # Changes by an earlier marker of the same transaction may not be durable yet.
-        return effects + self._change(groups, now_ms, end) + self._reply(event.token, ErrorCode.none)
+        return effects + self._change(groups, now_ms, end) + self._reply(event.token, code)
 
     def _drop_offsets(self, collector: EffectCollector, group: Group, deleted: frozenset[KnownTopic]) -> None:
         commits.drop_topics(collector, self.offsets[group.group_id], deleted)

@@ -4,7 +4,7 @@
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, ClassVar, Generic, TypeVar
+from typing import Any, ClassVar, Final, Generic, TypeVar
 
 from kio.schema.errors import ErrorCode
 
@@ -17,6 +17,9 @@ from raylog.protocol.layouts import Record
 
 CommitRequest = OffsetCommitRequest | TxnOffsetCommitRequest
 M = TypeVar("M")
+
+INITIAL_EPOCH: Final = 1
+"""The epoch of a new group's empty assignment, as in Kafka. The first member starts the next one."""
 
 
 @dataclass(slots=True, eq=False)
@@ -120,7 +123,8 @@ class EpochGroup(Group, Generic[M]):
     records: ClassVar[Mapping[Part, Record[Any]]]
     members: dict[str, M] = field(default_factory=dict)
     epoch: int = 0
-    """The group epoch, which increases when members, subscriptions or subscribed topics change. 0 for a new group."""
+    """The group epoch, which increases when members, subscriptions or subscribed topics change. It is 0 until the
+    first member joins."""
     metadata_hash: int = 0
     """A hash of the subscribed topics' ids and partition counts when this epoch began, used to detect topic changes."""
     assignment_epoch: int = 0
@@ -181,7 +185,7 @@ class EpochGroup(Group, Generic[M]):
         if cluster is not None:
             topics = cluster.topics
             self.seen_topics, self.metadata_hash = topics.version, topics.fingerprint(self.subscribed())
-        self.epoch += 1
+        self.epoch = max(self.epoch, INITIAL_EPOCH) + 1
 
     def have_topics_changed(self, topics: KnownTopics) -> bool:
         """Return whether a subscribed topic has been created, deleted or given more partitions since the group epoch

@@ -12,7 +12,6 @@ from raylog.coordination.classic.responses import join_refusal, leave_response
 from raylog.coordination.group import Group
 from raylog.coordination.messages import Answer, Refused, no_member
 from raylog.coordination.offsets import GroupOffsets
-from raylog.coordination.streams import membership as streams
 from raylog.protocol.kafka.consumer_groups import ConsumerGroupHeartbeatRequest
 from raylog.protocol.kafka.groups import (
     DescribeGroupsRequest,
@@ -75,8 +74,6 @@ def refusal(request: Any, error: ErrorCode, message: str | None = None) -> Answe
             )
         case LeaveGroupRequest() if error is ErrorCode.unknown_member_id:
             return leave_response(request, [error] * len(request.members))
-        case StreamsGroupHeartbeatRequest():
-            return streams.refusal(request, error, message)
         case OffsetCommitRequest():
             return commit_response(request, repeat(error))  # much faster than ``refused`` for many partitions
         case ShareFetchRequest():

@@ -96,6 +96,10 @@ class GroupSettings(LogSettings):
     """Whether a share group's dead-letter topic is created if it does not exist."""
 
     @property
+    def may_mix_protocols(self) -> bool:
+        return self.migration != "disabled"
+
+    @property
     def may_upgrade(self) -> bool:
         return self.migration in ("bidirectional", "upgrade")
 

@@ -10,6 +10,7 @@ from raylog.coordination.consumer import heartbeat, reconciliation
 from raylog.coordination.consumer.group import ConsumerGroup
 from raylog.coordination.effects import EffectCollector
 from raylog.coordination.records import Part
+from raylog.coordination.refusals import refusal
 from raylog.coordination.share import partition as share_partition
 from raylog.coordination.share.group import ShareGroup
 from raylog.coordination.share.partition import FREE, SharePartition
@@ -169,7 +170,7 @@ def _refused_with(code: StatusCode) -> Any:
 
     def answer(collector: Any, group: StreamsGroup, member: Any, event: Any, assigned: Any) -> Any:
         if code in {status.code for status in membership._statuses(collector, group, member, event)}:
-            return membership.refusal(event.request, ErrorCode.streams_invalid_topology)
+            return refusal(event.request, ErrorCode.streams_invalid_topology)
         return right(collector, group, member, event, assigned)
 
     return patch.object(membership, "_build_response", answer)

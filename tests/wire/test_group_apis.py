@@ -413,10 +413,10 @@ def test_a_member_of_a_consumer_group(connection: Connection, topic: Topic, grou
         assert nameless.error_code is ErrorCode.invalid_request
         assert nameless.error_message == "MemberId can't be empty."
         nameless = beat(connection, group, "me", 0, version, **full)
-    assert (nameless.error_code, nameless.member_epoch) == (ErrorCode.none, 1)
+    assert (nameless.error_code, nameless.member_epoch) == (ErrorCode.none, 2)
     (assigned,) = nameless.assignment.topic_partitions
     assert (assigned.topic_id, assigned.partitions) == (topic.id, (0, 1))
-    steady = beat(connection, group, nameless.member_id, 1, version)
+    steady = beat(connection, group, nameless.member_id, 2, version)
     assert (steady.error_code, steady.assignment) == (ErrorCode.none, None)
     assert beat(connection, group, nameless.member_id, 5, version).error_code is ErrorCode.fenced_member_epoch
     assert beat(connection, group, nameless.member_id, -1, version).member_epoch == -1
@@ -440,7 +440,7 @@ def test_describe_consumer_groups(connection: Connection, topic: Topic, group: s
         topic_partitions=(),
     )
     described = describe()
-    assert (described.group_state, described.assignor_name, described.group_epoch) == ("Stable", "uniform", 1)
+    assert (described.group_state, described.assignor_name, described.group_epoch) == ("Stable", "uniform", 2)
     (member,) = described.members
     assert (member.member_id, member.rack_id, member.client_id) == ("me", "eu-1a", "tester")
     assert member.assignment == member.target_assignment

@@ -66,7 +66,6 @@ ON_PURPOSE = {
     (61, "topics.partitions.error_message"): "The code says it all.",
     (75, "topics.topic_authorized_operations"): "Nobody may do anything with a topic that is not there.",
     (76, "error_code"): "Members join again, as those of consumer groups do.",
-    (88, "task_offset_interval"): "The interval is the same with an error.",
     (92, "error_code"): "Setting offsets makes a group in Kafka even if it sets none.",
     (92, "responses"): "The same.",
     (93, "error_code"): "Kafka has no plugin for this by default.",

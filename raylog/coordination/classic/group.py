@@ -141,8 +141,12 @@ class ClassicGroup(Group):
     """The value of the group's most recently appended record, or None. It is appended again when the coordinator
     rewrites its log to shorten it."""
     has_to_rebalance: bool = False
-    """Whether the group was just downgraded from the consumer protocol, and must rebalance to get an assignment. This
-    flag is persisted by writing the group's record without a group leader."""
+    """Whether the group has not rebalanced since its downgrade from the consumer protocol. A new coordinator then
+    starts a rebalance. This flag is persisted by writing the group's record without a group leader."""
+    watched_topics: tuple[int, int] | None = None
+    """The topic metadata version that was checked last, and the hash of the subscribed topics, while a downgraded group
+    keeps its assignment. No member knows that it is the group leader, so the coordinator watches the topics in its
+    place. Not persisted."""
 
     def become(self, state: GroupState, now_ms: int) -> None:
         assert state in TRANSITIONS[self.state], f"group {self.group_id} cannot go from {self.state} to {state}"
@@ -263,7 +267,7 @@ class ClassicGroup(Group):
         self.generation += 1
         self.agree_on_protocol()
         self.pending_sync.clear()
-        self.has_to_rebalance = False
+        self.has_to_rebalance, self.watched_topics = False, None
         self.become(COMPLETING if self.members else EMPTY, now_ms)
 
     # The Group interface

@@ -231,6 +231,8 @@ def heartbeat(
     if error is not ErrorCode.none:
         return heartbeat_response(error)
     rebalance.extend_session(collector, group.members[request.member_id])
+    if group.watched_topics is not None and group.state is STABLE:
+        rebalance.prepare_if_topics_changed(collector, group, *group.watched_topics)
     return heartbeat_response(ErrorCode.rebalance_in_progress if group.state is PREPARING else ErrorCode.none)
 
 

@@ -49,7 +49,8 @@ def begin(collector: EffectCollector, group: ClassicGroup) -> None:
     """Start the session timers of a newly loaded group, and a rebalance if the group needs one."""
     for member in group.members.values():
         extend_session(collector, member)
-    if group.has_to_rebalance or len(group.members) > collector.settings.group_size_max:
+    lacks_assignment = group.has_to_rebalance and group.watched_topics is None
+    if lacks_assignment or len(group.members) > collector.settings.group_size_max:
         prepare(collector, group)
 
 
@@ -79,6 +80,15 @@ def prepare_or_complete(collector: EffectCollector, group: ClassicGroup) -> None
         complete_if_all_joined(collector, group)
     else:
         prepare(collector, group)
+
+
+def prepare_if_topics_changed(collector: EffectCollector, group: ClassicGroup, version: int, known_hash: int) -> None:
+    """Start a rebalance if the subscribed topics no longer have ``known_hash``, as they did at metadata ``version``."""
+    topics = collector.topics
+    if topics.version != version:
+        group.watched_topics = topics.version, known_hash
+        if topics.fingerprint(group.topics or ()) != known_hash:
+            prepare(collector, group)
 
 
 def prepare(collector: EffectCollector, group: ClassicGroup) -> None:

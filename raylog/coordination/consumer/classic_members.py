@@ -52,17 +52,30 @@ from raylog.protocol.kafka.groups import (
 
 def join(collector: EffectCollector, group: ConsumerGroup, event: JoinEvent) -> JoinGroupResponse:
     """Handle JoinGroup from a classic-protocol member of a consumer group (KIP-848). The response does not wait for
-    other members, and gives the member epoch as the generation. Raises Refused to reject the join, before any state has
-    changed."""
+    other members, and gives the member epoch as the generation."""
+    try:
+        return _join(collector, group, event)
+    except Refused as refused:
+        return join_refusal(NO_MEMBER_ID, refused.code)  # unlike a classic group, Kafka returns no member id here
+
+
+def _join(collector: EffectCollector, group: ConsumerGroup, event: JoinEvent) -> JoinGroupResponse:
+    """Admit a classic-protocol member. Raises Refused to reject it, before any state has changed."""
     request, client = event.request, event.client
     if collector.cluster is None:
         raise Refused(ErrorCode.coordinator_load_in_progress)
+    if not (collector.settings.may_mix_protocols or _is_classic_member(group, request)):
+        raise Refused(ErrorCode.inconsistent_group_protocol, "Migration between the group protocols is disabled.")
     member_id = request.member_id or f"{request.group_instance_id or client.client_id}-{event.new_member_uuid}"
     if request.group_instance_id not in group.static_members:
         check_capacity(group.members, member_id, collector.settings.consumer_group_size_max)
-    subscription = _subscription(group, request)
+    if request.protocol_type != CONSUMER_PROTOCOL_TYPE or not supports(group, request):
+        raise _unsupported(request)
     if requires_member_id(event):
         return join_refusal(member_id, ErrorCode.member_id_required)
+    subscription = read_subscription(request.protocols[0].metadata)
+    if subscription is None:
+        raise _unsupported(request)
     member = _joining(collector, group, request, member_id)
     metadata = metadata_of(group, joining_member(event, member_id), subscription)
     owned = with_ids(subscription.owned, collector.topics)
@@ -87,13 +100,15 @@ def metadata_of(group: ConsumerGroup, member: Member, subscription: Subscription
     )
 
 
-def _subscription(group: ConsumerGroup, request: JoinGroupRequest) -> Subscription:
-    """Parse the joining member's subscription. Raises Refused if its protocols are incompatible with the group."""
-    if request.protocol_type == CONSUMER_PROTOCOL_TYPE and supports(group, request):
-        found = read_subscription(request.protocols[0].metadata)
-        if found is not None:
-            return found
-    raise Refused(ErrorCode.inconsistent_group_protocol, f"Member {request.member_id}'s protocols are not supported.")
+def _is_classic_member(group: ConsumerGroup, request: JoinGroupRequest) -> bool:
+    """Return whether the sender is already a classic-protocol member, or restarts a static one. Such a member may
+    rejoin after migration has been disabled, because a refusal is fatal to a consumer."""
+    member = group.members.get(group.static_members.get(request.group_instance_id or "", request.member_id))
+    return member is not None and member.is_classic
+
+
+def _unsupported(request: JoinGroupRequest) -> Refused:
+    return Refused(ErrorCode.inconsistent_group_protocol, f"Member {request.member_id}'s protocols are not supported.")
 
 
 def supports(group: ConsumerGroup, request: JoinGroupRequest) -> bool:

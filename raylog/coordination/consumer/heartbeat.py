@@ -108,6 +108,9 @@ def described(collector: EffectCollector, group: ConsumerGroup, _event: object) 
 
 def _member(collector: EffectCollector, member: ConsumerMember) -> DescribedConsumer:
     metadata = member.metadata
+    owned: dict[TopicId, frozenset[int]] = {}
+    for topic_id, numbers in member.current.held():  # a member owns a partition until it has revoked it
+        owned[topic_id] = owned.get(topic_id, frozenset()) | numbers
     return DescribedConsumer(
         member_id=member.member_id,
         instance_id=metadata.instance_id,
@@ -116,8 +119,8 @@ def _member(collector: EffectCollector, member: ConsumerMember) -> DescribedCons
         client_id=metadata.client_id,
         client_host=metadata.client_host,
         subscribed_topic_names=tuple(map(topic_name, metadata.topic_names)),
-        subscribed_topic_regex=metadata.topic_regex,
-        assignment=described_topics(collector, member.current.assigned),
+        subscribed_topic_regex=metadata.topic_regex or "",
+        assignment=described_topics(collector, owned),
         target_assignment=described_topics(collector, member.target),
         member_type=CLASSIC if member.is_classic else _CONSUMER,
     )
@@ -162,6 +165,8 @@ def check(event: HeartbeatEvent, settings: GroupSettings) -> None:
 def _validation_error(event: HeartbeatEvent, settings: GroupSettings) -> str | None:
     request, epoch = event.request, event.request.member_epoch
     gets_an_id = epoch == JOINING and event.client.api_version < _FIRST_VERSION_WITH_OWN_IDS
+    if not request.group_id:
+        return "GroupId can't be empty."
     if not (request.member_id or gets_an_id):
         return "MemberId can't be empty."
     if "" in (request.instance_id, request.rack_id):

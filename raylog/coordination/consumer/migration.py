@@ -3,7 +3,7 @@
 - **Upgrade** happens when the first member joins with ConsumerGroupHeartbeat. The classic-protocol members keep their
   partitions, and are told to rejoin as in any rebalance (``classic_members``).
 - **Downgrade** happens when the last consumer-protocol member leaves. The remaining members become a classic group,
-  which then rebalances.
+  which then rebalances. If a static member has only changed its protocol, all members keep their partitions.
 
 An empty group converts immediately in either direction. All records of a conversion go into one batch, so the next
 coordinator never finds a half-converted group.
@@ -129,8 +129,8 @@ def downgrade_group(collector: EffectCollector, group: ConsumerGroup) -> Classic
     """Convert a consumer group to a classic group, and return the new group. Return None, without converting, if the
     classic group's metadata record would be too large.
 
-    If the new group has members, it starts a rebalance. The need to rebalance is persisted, so it survives a
-    coordinator failover.
+    The new group starts a rebalance, unless its members can keep their assignments. The need to rebalance is persisted
+    in both cases, so a new coordinator starts one.
     """
     converted = ClassicGroup(group.group_id, protocol_type=CONSUMER_PROTOCOL_TYPE, last_ref=group.last_ref)
     if group.members:
@@ -141,6 +141,8 @@ def downgrade_group(collector: EffectCollector, group: ConsumerGroup) -> Classic
     if group.members and not rebalance.fits(collector, record):
         group.unfit_epoch = group.epoch
         return None
+    if _keeps_assignment(group, converted):
+        converted.watched_topics = group.seen_topics, group.metadata_hash
     keys = group.record_keys()
     for member in list(group.members.values()):
         remove(collector, group, member)
@@ -150,6 +152,12 @@ def downgrade_group(collector: EffectCollector, group: ConsumerGroup) -> Classic
     rebalance.persist(collector, converted, record)
     rebalance.begin(collector, converted)
     return converted
+
+
+def _keeps_assignment(group: ConsumerGroup, converted: ClassicGroup) -> bool:
+    """Return whether every member has its target assignment, and was told the protocol that the classic group uses."""
+    told = {member.protocols[0][0] for member in converted.members.values()}
+    return group.state_name == "Stable" and told == {converted.protocol_name}
 
 
 def _fill(collector: EffectCollector, converted: ClassicGroup, group: ConsumerGroup) -> None:

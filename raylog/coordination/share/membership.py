@@ -99,6 +99,8 @@ def check(event: ClientRequest[ShareGroupHeartbeatRequest], settings: GroupSetti
 
 
 def _validation_error(request: ShareGroupHeartbeatRequest, settings: GroupSettings) -> str | None:
+    if not request.group_id:
+        return "GroupId can't be empty."
     if not request.member_id:
         return "MemberId can't be empty."
     if request.rack_id == "":
@@ -171,11 +173,23 @@ def _update_member(collector: EffectCollector, group: ShareGroup, member: ShareM
     if metadata != member.metadata:
         member.metadata = metadata
         collector.write(group, Part.MEMBER, of=member.member_id)
-    if is_new or group.have_topics_changed(collector.topics):
+    if is_new:
+        begin_epoch(collector, group)
+    elif group.have_topics_changed(collector.topics):
+        # Kafka uses one epoch to notice new partitions, and another to assign them.
+        group.epoch += _has_unassigned_partitions(group, collector.topics)
         begin_epoch(collector, group)
     if group.assignment_epoch < group.epoch and is_assignment_due(collector, group):
         _assign(group, collector.topics)
         group.assignment_epoch, group.assigned_ms = group.epoch, collector.now_ms
+
+
+def _has_unassigned_partitions(group: ShareGroup, topics: KnownTopics) -> bool:
+    assigned: Counter[TopicId] = Counter()
+    for member in group.members.values():
+        assigned.update({topic_id: len(numbers) for topic_id, numbers in member.share.items()})
+    sizes = topics.sizes_of([topics.ids_of(group.subscribed())])
+    return any(assigned[topic_id] < size for topic_id, size in sizes.items())
 
 
 def _metadata(known: ShareMetadata, event: ClientRequest[ShareGroupHeartbeatRequest]) -> ShareMetadata:

@@ -29,7 +29,6 @@ from raylog.coordination.streams.group import StreamsGroup
 from raylog.coordination.streams.members import StreamsMember, Tasks, tasks_in
 from raylog.coordination.streams.records import RECORDS
 from raylog.coordination.streams.responses import (
-    TASK_OFFSET_INTERVAL,
     heartbeat_response,
     partitions_by_endpoint,
     steady_response,
@@ -41,7 +40,6 @@ from raylog.model.settings import group_config
 from raylog.protocol.internal.coordination import ClientContext
 from raylog.protocol.kafka.streams_groups import StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse
 from raylog.protocol.layouts import is_writable
-from raylog.protocol.refusals import refused
 from raylog.protocol.schemas.streams_group_heartbeat_v1 import TopicInfo, Topology
 from raylog.protocol.values import to_ms
 
@@ -95,6 +93,8 @@ def check(event: HeartbeatEvent, settings: GroupSettings) -> None:
 
 def _validation_error(request: StreamsGroupHeartbeatRequest) -> str | None:
     epoch, reported = request.member_epoch, request.topology
+    if not request.group_id:
+        return "GroupId can't be empty."
     if not request.member_id:
         return "MemberId can't be empty."
     if "" in (request.instance_id, request.rack_id):
@@ -139,7 +139,7 @@ def heartbeat(collector: EffectCollector, group: StreamsGroup, event: HeartbeatE
     if collector.cluster is None:
         if request.member_id in group.members:
             sessions.extend(collector, request.member_id)
-        return refusal(request, ErrorCode.coordinator_load_in_progress)
+        raise Refused(ErrorCode.coordinator_load_in_progress)
     owned, is_joining = tasks_in(request), request.member_epoch == JOINING
     if is_joining:
         member, has_changes = _join(collector, group, request)
@@ -159,12 +159,6 @@ def heartbeat(collector: EffectCollector, group: StreamsGroup, event: HeartbeatE
     # A member reports its tasks after a change or a lost response. Resend the assignment if the report differs from it.
     is_up_to_date = not is_joining and assigned is before and owned in (None, assigned)
     return _build_response(collector, group, member, event, None if is_up_to_date else assigned)
-
-
-def refusal(
-    request: StreamsGroupHeartbeatRequest, code: ErrorCode, message: str | None = None
-) -> StreamsGroupHeartbeatResponse:
-    return refused(request, code, message, task_offset_interval=TASK_OFFSET_INTERVAL)  # type: ignore[no-any-return]
 
 
 def _join(

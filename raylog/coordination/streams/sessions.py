@@ -9,6 +9,7 @@ from raylog.coordination.consumer import reconciliation
 from raylog.coordination.consumer.members import MemberState
 from raylog.coordination.consumer.reconciliation import forget, set_targets, watch_revocation
 from raylog.coordination.effects import EffectCollector, TimerKey, TimerKind
+from raylog.coordination.group import INITIAL_EPOCH
 from raylog.coordination.records import Part
 from raylog.coordination.streams import assignor
 from raylog.coordination.streams.assignor import Candidate
@@ -42,7 +43,7 @@ def have_plans_changed(collector: EffectCollector, group: StreamsGroup) -> bool:
 def begin_epoch(collector: EffectCollector, group: StreamsGroup) -> None:
     if group.epoch == 0:
         # Members need a non-zero epoch before the first assignment, because a heartbeat with epoch 0 is a join.
-        group.epoch = group.assignment_epoch = 1
+        group.epoch = group.assignment_epoch = INITIAL_EPOCH
         collector.write(group, Part.TARGET_EPOCH)
     reconciliation.begin_epoch(collector, group)
 

@@ -135,9 +135,17 @@ class Driver(CoordinatorDriver):
         (error,) = requests.codes(self.answer(self.commit(offset, **values)))
         return error
 
-    def end_transaction(self, producer_id: int, epoch: int, *, is_commit: bool, raises_epoch: bool = False) -> None:
+    def end_transaction(
+        self,
+        producer_id: int,
+        epoch: int,
+        *,
+        is_commit: bool,
+        raises_epoch: bool = False,
+        code: ErrorCode = ErrorCode.none,
+    ) -> None:
         marker = EndMarker(producer_id, epoch, 0, is_commit, raises_epoch)
-        assert self.call(messages.EndTransaction, marker=marker) is ErrorCode.none
+        assert self.call(messages.EndTransaction, marker=marker) is code
 
     def fetched(self, topics: Any = None, **values: Any) -> dict[tuple[str, int], Any]:
         """What is known of these partitions, or of all that have offsets."""

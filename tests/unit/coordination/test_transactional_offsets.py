@@ -60,8 +60,10 @@ def test_one_transaction_may_commit_for_several_groups(driver: Any) -> None:
 def test_a_duplicate_marker_does_not_end_the_next_transaction(driver: Any) -> None:
     driver.commit(7, producer=(1, 3))
     driver.end_transaction(1, 4, is_commit=True, raises_epoch=True)
-    driver.commit(9, producer=(1, 4))
     driver.end_transaction(1, 4, is_commit=True, raises_epoch=True)
+    driver.commit(9, producer=(1, 4))
+    driver.end_transaction(1, 4, is_commit=True, raises_epoch=True, code=ErrorCode.invalid_producer_epoch)
+    driver.end_transaction(1, 3, is_commit=True, code=ErrorCode.invalid_producer_epoch)
     assert driver.committed() == 7
     driver.end_transaction(1, 5, is_commit=True, raises_epoch=True)
     assert driver.committed() == 9

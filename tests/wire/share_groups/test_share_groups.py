@@ -34,6 +34,49 @@ def test_a_member_reads_and_acknowledges(cluster, make_topic, new_group, join) -
     assert [(offset, count) for _, offset, count, _ in acquire(member)] == [(11, 2)]
 
 
+def test_only_a_sessions_first_response_lists_partitions_without_records(cluster, make_topic, new_group, join) -> None:
+    member = join(new_group(), make_topic(cluster)(2))
+    first, second = (member.fetch_answer(max_wait=ms(0)) for _ in range(2))
+    assert [part.partition_index for topic in first.responses for part in topic.partitions] == [0, 1]
+    assert second.responses == ()
+    assert member.fetch_answer(max_wait=ms(0)).acquisition_lock_timeout == ms(30_000)
+
+
+@pytest.mark.parametrize("batch_records", [1, 30])
+def test_new_records_fill_up_a_redelivery(cluster, make_topic, new_group, join, batch_records) -> None:
+    topic = make_topic(cluster)(1)
+    produce(cluster, topic, numbered(30), **{"batch.num.messages": batch_records})
+    member, strict = join(new_group(), topic), {"max_records": 10, "share_acquire_mode": 1}
+    assert offsets(acquire(member, **strict)) == [*range(10)]
+    assert member.codes((0, 0, 9, *[ACCEPT, RELEASE] * 5)) == [ErrorCode.none]
+    assert offsets(acquire(member, **strict)) == [1, 3, 5, 7, 9, 10, 11, 12, 13, 14]
+
+
+def test_acquired_ranges_have_the_members_batch_size(cluster, make_topic, new_group, join) -> None:
+    topic = make_topic(cluster)(1)
+    produce(cluster, topic, numbered(5), **{"batch.num.messages": 1})
+    (found,) = join(new_group(), topic).fetch_answer(max_wait=ms(15_000), batch_size=2).responses
+    ranges = [(each.first_offset, each.last_offset) for each in found.partitions[0].acquired_records]
+    assert ranges == [(0, 1), (2, 3), (4, 4)]
+
+
+def test_an_unknown_group_has_no_offsets_in_the_named_topics(cluster, make_topic) -> None:
+    key, connection = Api.DESCRIBE_SHARE_GROUP_OFFSETS, Connection(cluster.bootstrap)
+    types = request_types(key, 1)
+
+    def described(topics: Any) -> Any:
+        asked = types.DescribeShareGroupOffsetsRequestGroup(group_id="unknown", topics=topics)
+        return connection.ask(key, 1, "DescribeShareGroupOffsets", groups=(asked,)).groups[0]
+
+    until(lambda: described(None).error_code is ErrorCode.group_id_not_found, "the coordinator has loaded")
+    names = make_topic(cluster)(1), "missing"
+    group = described(tuple(types.DescribeShareGroupOffsetsRequestTopic(topic_name=n, partitions=(0,)) for n in names))
+    connection.close()
+    assert group.error_code is ErrorCode.none
+    found = [(part.error_code, part.start_offset) for topic in group.topics for part in topic.partitions]
+    assert found == [(ErrorCode.none, -1)] * 2
+
+
 @pytest.mark.long
 def test_sessions_are_numbered_and_end_with_the_connection(cluster, make_topic, new_group, join) -> None:
     topic = make_topic(cluster)(1)

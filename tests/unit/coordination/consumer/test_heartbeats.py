@@ -29,33 +29,60 @@ def two_members(group: Any) -> tuple[int, int]:
     """Two members with two partitions each. Returns their epochs."""
     group.enter("a")
     group.enter("b")
-    shrunk = group.beat("a", 1, owned={"orders": [0, 1, 2, 3]})
+    shrunk = group.beat("a", 2, owned={"orders": [0, 1, 2, 3]})
     assert assigned(shrunk) == [0, 1]
-    first = group.beat("a", 1, owned={"orders": [0, 1]})
-    second = group.beat("b", 2)
+    first = group.beat("a", 2, owned={"orders": [0, 1]})
+    second = group.beat("b", 3)
     assert assigned(second) == [2, 3]
-    assert first.member_epoch == second.member_epoch == 2
+    assert first.member_epoch == second.member_epoch == 3
     assert group.consumer_group().group_state == "Stable"
-    return 2, 2
+    return 3, 3
 
 
 def test_the_first_member_gets_everything_at_once(group: Any) -> None:
     answer = group.enter("a")
     assert assigned(answer) == [0, 1, 2, 3]
-    assert (answer.member_id, answer.member_epoch, answer.heartbeat_interval) == ("a", 1, ms(5_000))
-    assert assigned(group.beat("a", 1)) is None
+    assert (answer.member_id, answer.member_epoch, answer.heartbeat_interval) == ("a", 2, ms(5_000))
+    assert assigned(group.beat("a", 2)) is None
 
 
 def test_no_partition_is_given_out_before_its_owner_has_released_it(group: Any) -> None:
     group.enter("a")
     assert assigned(group.enter("b")) == []
-    assert assigned(group.beat("a", 1)) == [0, 1], "it is told what to keep, and stays in its epoch"
-    assert assigned(group.beat("b", 2)) is None
-    assert assigned(group.beat("a", 1, owned={"orders": [0, 1, 2, 3]})) is None, "it has not given them up yet"
-    assert assigned(group.beat("b", 2)) is None
-    released = group.beat("a", 1, owned={"orders": [0, 1]})
-    assert released.member_epoch == 2
-    assert assigned(group.beat("b", 2)) == [2, 3]
+    assert assigned(group.beat("a", 2)) == [0, 1], "it is told what to keep, and stays in its epoch"
+    assert assigned(group.beat("b", 3)) is None
+    assert assigned(group.beat("a", 2, owned={"orders": [0, 1, 2, 3]})) is None, "it has not given them up yet"
+    assert assigned(group.beat("b", 3)) is None
+    released = group.beat("a", 2, owned={"orders": [0, 1]})
+    assert released.member_epoch == 3
+    assert assigned(group.beat("b", 3)) == [2, 3]
+
+
+def test_a_member_is_described_with_the_partitions_that_it_has_yet_to_revoke(group: Any) -> None:
+    def owned() -> list[Any]:
+        members = group.consumer_group().members
+        return [[part.partitions for part in member.assignment.topic_partitions] for member in members]
+
+    group.enter("a")
+    group.enter("b")
+    assert assigned(group.beat("a", 2)) == [0, 1]
+    assert owned() == [[(0, 1, 2, 3)], []]
+    group.beat("a", 2, owned={"orders": [0, 1]})
+    assert owned() == [[(0, 1)], []]
+
+
+def test_a_member_without_a_pattern_is_described_with_an_empty_one(group: Any) -> None:
+    group.enter("a")
+    assert group.consumer_group().members[0].subscribed_topic_regex == ""
+
+
+def test_a_group_that_an_earlier_release_stored_at_epoch_1_continues(group: Any, monkeypatch: Any) -> None:
+    with monkeypatch.context() as earlier:
+        earlier.setattr("raylog.coordination.group.INITIAL_EPOCH", 0)
+        assert group.enter("a").member_epoch == 1
+    group = group.crash()
+    assert group.beat("a", 1).member_epoch == 1
+    assert group.enter("b").member_epoch == 2
 
 
 def test_steady_heartbeats_write_nothing(group: Any) -> None:
@@ -72,31 +99,31 @@ def test_a_lost_answer_costs_nothing(group: Any) -> None:
     """The member asks again with the epoch that it knows, and says everything."""
     group.enter("a")
     group.enter("b")
-    group.beat("a", 1)
-    group.beat("a", 1, owned={"orders": [0, 1]})  # the answer, with epoch 2, is lost
+    group.beat("a", 2)
+    group.beat("a", 2, owned={"orders": [0, 1]})  # the answer, with epoch 3, is lost
     full = {"rebalance_timeout_ms": 60_000, "topic_names": ("orders",)}
-    again = group.beat("a", 1, owned={"orders": [0, 1]}, **full)
-    assert (again.member_epoch, assigned(again)) == (2, [0, 1])
+    again = group.beat("a", 2, owned={"orders": [0, 1]}, **full)
+    assert (again.member_epoch, assigned(again)) == (3, [0, 1])
 
 
 def test_a_lost_answer_may_have_said_what_to_give_up(group: Any) -> None:
     group.enter("a")
     group.enter("b")
-    assert assigned(group.beat("a", 1)) == [0, 1]
+    assert assigned(group.beat("a", 2)) == [0, 1]
     group.enter("c")
     group.enter("d")
     owned = {"orders": [0, 1]}
-    assert assigned(group.beat("a", 1, owned=owned)) == [0]  # lost
-    again = group.beat("a", 1, owned=owned, rebalance_timeout_ms=60_000, topic_names=("orders",))
-    assert (again.member_epoch, assigned(again)) == (2, [0])
+    assert assigned(group.beat("a", 2, owned=owned)) == [0]  # lost
+    again = group.beat("a", 2, owned=owned, rebalance_timeout_ms=60_000, topic_names=("orders",))
+    assert (again.member_epoch, assigned(again)) == (3, [0])
 
 
-@pytest.mark.parametrize(("epoch", "owned"), [(1, {"orders": [0, 1, 2]}), (1, None), (7, {}), (3, {"orders": [0, 1]})])
+@pytest.mark.parametrize(("epoch", "owned"), [(2, {"orders": [0, 1, 2]}), (2, None), (7, {}), (4, {"orders": [0, 1]})])
 def test_members_with_a_wrong_epoch_are_fenced(group: Any, epoch: int, owned: Any) -> None:
     """Either they come from the future, or they have partitions that are not theirs any more."""
     two_members(group)
     assert group.beat("a", epoch, owned=owned).error_code is ErrorCode.fenced_member_epoch
-    assert assigned(group.beat("a", 2)) is None, "the true member goes on"
+    assert assigned(group.beat("a", 3)) is None, "the true member goes on"
 
 
 def test_a_member_may_join_again_at_any_time(group: Any) -> None:
@@ -104,7 +131,7 @@ def test_a_member_may_join_again_at_any_time(group: Any) -> None:
     two_members(group)
     size = group.log.end_offset
     again = group.enter("a")
-    assert (again.member_epoch, assigned(again)) == (2, [0, 1])
+    assert (again.member_epoch, assigned(again)) == (3, [0, 1])
     assert group.log.end_offset == size
     group.enter("s", instance_id="i")
     assert group.enter("s", instance_id="i").error_code is ErrorCode.none
@@ -113,9 +140,9 @@ def test_a_member_may_join_again_at_any_time(group: Any) -> None:
 def test_a_member_that_joins_again_has_released_what_it_was_to_release(group: Any) -> None:
     group.enter("a")
     group.enter("b")
-    group.beat("a", 1)
+    group.beat("a", 2)
     assert assigned(group.enter("a")) == [0, 1]
-    assert assigned(group.beat("b", 2)) == [2, 3]
+    assert assigned(group.beat("b", 3)) == [2, 3]
 
 
 def test_who_leaves_is_replaced(group: Any) -> None:
@@ -124,7 +151,7 @@ def test_who_leaves_is_replaced(group: Any) -> None:
     assert assigned(group.beat("a", first)) == [0, 1, 2, 3]
     group.beat("a", -1)
     assert group.consumer_group().group_state == "Empty"
-    assert group.beat("a", 3).error_code is ErrorCode.unknown_member_id
+    assert group.beat("a", 4).error_code is ErrorCode.unknown_member_id
 
 
 def test_who_is_silent_is_taken_for_dead(group: Any) -> None:
@@ -133,35 +160,35 @@ def test_who_is_silent_is_taken_for_dead(group: Any) -> None:
     group.beat("a", first)
     group.advance(15_000)
     assert assigned(group.beat("a", first)) == [0, 1, 2, 3]
-    assert group.beat("b", 2).error_code is ErrorCode.unknown_member_id
+    assert group.beat("b", 3).error_code is ErrorCode.unknown_member_id
 
 
 def test_who_does_not_release_partitions_in_time_is_taken_for_dead(group: Any) -> None:
     group.enter("a", rebalance_timeout_ms=20_000)
     group.enter("b")
-    group.beat("a", 1)
+    group.beat("a", 2)
     group.advance(19_000)
-    assert assigned(group.beat("a", 1, owned={"orders": [0, 1, 2, 3]})) is None
-    assert assigned(group.beat("b", 2)) is None
+    assert assigned(group.beat("a", 2, owned={"orders": [0, 1, 2, 3]})) is None
+    assert assigned(group.beat("b", 3)) is None
     group.advance(1_000)
-    assert group.beat("a", 1).error_code is ErrorCode.unknown_member_id
-    assert assigned(group.beat("b", 2)) == [0, 1, 2, 3]
+    assert group.beat("a", 2).error_code is ErrorCode.unknown_member_id
+    assert assigned(group.beat("b", 3)) == [0, 1, 2, 3]
 
 
 def test_a_static_member_keeps_its_partitions_while_it_restarts(group: Any) -> None:
     group.enter("a1", instance_id="a")
     group.enter("b1", instance_id="b")
-    group.beat("a1", 1)
-    group.beat("a1", 1, owned={"orders": [0, 1]})
-    group.beat("b1", 2)
+    group.beat("a1", 2)
+    group.beat("a1", 2, owned={"orders": [0, 1]})
+    group.beat("b1", 3)
     assert group.enter("a2", instance_id="a").error_code is ErrorCode.unreleased_instance_id
     assert group.beat("a1", -2, instance_id="a").member_epoch == -2
     group.advance(20_000)
-    assert assigned(group.beat("b1", 2)) is None
+    assert assigned(group.beat("b1", 3)) is None
     back = group.enter("a2", instance_id="a")
-    assert (back.member_epoch, assigned(back)) == (2, [0, 1])
-    assert assigned(group.beat("b1", 2)) is None
-    assert group.beat("a1", 2, instance_id="a").error_code is ErrorCode.fenced_instance_id
+    assert (back.member_epoch, assigned(back)) == (3, [0, 1])
+    assert assigned(group.beat("b1", 3)) is None
+    assert group.beat("a1", 3, instance_id="a").error_code is ErrorCode.fenced_instance_id
 
 
 def test_a_static_member_that_stays_away_is_replaced(group: Any) -> None:
@@ -189,29 +216,29 @@ def test_an_administrator_removes_a_static_member(group: Any) -> None:
 def test_topics_that_come_and_grow_are_assigned_with_the_next_heartbeat(group: Any) -> None:
     group.enter("a", "orders", "later")
     group.see({"orders": 5})
-    assert assigned(group.beat("a", 1)) == [0, 1, 2, 3, 4]
+    assert assigned(group.beat("a", 2)) == [0, 1, 2, 3, 4]
     group.see({"others": 5})
-    assert assigned(group.beat("a", 2)) is None
+    assert assigned(group.beat("a", 3)) is None
     group.see({"later": 1})
-    assert requests.assigned(group.beat("a", 2)) == {ORDERS: {0, 1, 2, 3, 4}, topic_id("later"): {0}}
+    assert requests.assigned(group.beat("a", 3)) == {ORDERS: {0, 1, 2, 3, 4}, topic_id("later"): {0}}
 
 
 def test_a_topic_that_grew_while_the_coordinator_was_away_is_noticed(group: Any) -> None:
     group.enter("a")
     group = group.crash()
     group.see({"orders": 5})
-    assert assigned(group.beat("a", 1)) == [0, 1, 2, 3, 4]
+    assert assigned(group.beat("a", 2)) == [0, 1, 2, 3, 4]
 
 
 def test_the_next_coordinator_goes_on_in_the_middle_of_a_rebalance(group: Any) -> None:
     group.enter("a")
     group.enter("b")
-    group.beat("a", 1)
+    group.beat("a", 2)
     group = group.crash()
-    assert assigned(group.beat("b", 2)) is None
-    group.beat("a", 1, owned={"orders": [0, 1]})
+    assert assigned(group.beat("b", 3)) is None
+    group.beat("a", 2, owned={"orders": [0, 1]})
     group = group.crash()
-    assert assigned(group.beat("b", 2)) == [2, 3]
+    assert assigned(group.beat("b", 3)) == [2, 3]
     group = group.crash()
     assert group.consumer_group().group_state == "Stable"
 
@@ -231,9 +258,9 @@ def test_before_the_topics_are_known_members_stay_and_wait(driver: Any) -> None:
     successor = type(driver)(driver.settings, driver.log, driver.now_ms)
     for _ in range(3):
         successor.advance(30_000)
-        assert successor.beat("a", 1).error_code is ErrorCode.coordinator_load_in_progress
+        assert successor.beat("a", 2).error_code is ErrorCode.coordinator_load_in_progress
     successor.see({"orders": 1})
-    assert assigned(successor.beat("a", 1)) is None
+    assert assigned(successor.beat("a", 2)) is None
 
 
 def test_members_vote_for_the_assignor(group: Any) -> None:
@@ -272,7 +299,7 @@ def test_a_group_may_have_its_own_timeouts(group: Any) -> None:
     group.see(group_configs={"readers": own})
     assert group.enter("a").heartbeat_interval == ms(7_000)
     group.advance(49_000)
-    assert group.beat("a", 1).error_code is ErrorCode.none
+    assert group.beat("a", 2).error_code is ErrorCode.none
 
 
 @pytest.mark.parametrize(
@@ -282,6 +309,7 @@ def test_a_group_may_have_its_own_timeouts(group: Any) -> None:
         ({"owned": None}, ErrorCode.invalid_request),
         ({"owned": {"orders": [1]}}, ErrorCode.invalid_request),
         ({"topic_names": None}, ErrorCode.invalid_request),
+        ({"group_id": ""}, ErrorCode.invalid_request),
         ({"instance_id": ""}, ErrorCode.invalid_request),
         ({"assignor": "lottery"}, ErrorCode.unsupported_assignor),
         ({"topic_regex": "orders["}, ErrorCode.invalid_regular_expression),

@@ -62,7 +62,7 @@ def test_expiry_and_deletion_of_offsets_read_a_subscription_once(driver: Any, mo
     driver.see(dict.fromkeys(names, 1))
     driver.enter("a", topic_names=names)
     for name in names:
-        driver.commit(5, topic=name, member_id="a", generation=1)
+        driver.commit(5, topic=name, member_id="a", generation=2)
     monkeypatch.setattr(driver.core, "validate", lambda: None)
     kind, reads = type(driver.core.groups["readers"]), []
     topics_of = kind.topics_of

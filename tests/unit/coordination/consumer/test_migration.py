@@ -1,6 +1,7 @@
 """Online migration of a group between the classic and consumer protocols, in both directions. Members of both kinds
 share the group during the migration."""
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -159,8 +160,49 @@ def test_static_members_keep_their_partitions_when_they_change_protocol(group: A
     assert len(group.consumer_group().members) == 1
     back = group.answer(group.join(group_instance_id="i"))
     assert back.error_code is ErrorCode.none
-    assert group.describe().group_state == "PreparingRebalance"
+    assert group.describe().group_state == "Stable"
+    synced = group.answer(group.sync(back.member_id, back.generation_id, group_instance_id="i"))
+    assert synced.assignment == plan(0, 1, 2, 3)
     assert group.beat("new", new.member_epoch, instance_id="i").error_code is ErrorCode.unknown_member_id
+
+
+def downgraded_by_a_restart(group: Any) -> tuple[str, int]:
+    """Restart a group's only member with the classic protocol. Return its member id and the generation."""
+    group.enter("new", instance_id="i")
+    back = group.answer(group.join(group_instance_id="i"))
+    assert group.heartbeat(back.member_id, back.generation_id) is ErrorCode.none
+    return back.member_id, back.generation_id
+
+
+def test_a_group_that_was_downgraded_without_a_rebalance_notices_new_partitions(group: Any) -> None:
+    """Only a group leader watches the partitions, and no member has been told that it is the leader."""
+    member, generation = downgraded_by_a_restart(group)
+    group.see({"others": 1})
+    assert group.heartbeat(member, generation) is ErrorCode.none
+    group.see({"orders": 5})
+    assert group.heartbeat(member, generation) is ErrorCode.rebalance_in_progress
+    again = group.answer(group.join(member, group_instance_id="i"))
+    group.answer(group.sync(member, again.generation_id, {member: plan(0, 1, 2, 3, 4)}))
+    group.see({"others": 2})
+    assert group.heartbeat(member, again.generation_id) is ErrorCode.none
+
+
+def test_the_next_coordinator_rebalances_a_group_that_was_downgraded_without_a_rebalance(group: Any) -> None:
+    member, generation = downgraded_by_a_restart(group)
+    assert group.crash().heartbeat(member, generation) is ErrorCode.rebalance_in_progress
+
+
+@pytest.mark.parametrize("has_rejoined", [False, True])
+def test_a_static_members_downgrade_rebalances_unless_all_members_agree(group: Any, has_rejoined: bool) -> None:
+    """The other member either lacks its new assignment, or was told another protocol."""
+    (old,), _ = classic_group(group, (0, 1, 2, 3))
+    group.enter("new", instance_id="i")
+    protocols = cooperative()
+    if has_rejoined:
+        rejoin(group, old)
+        protocols = (("sticky", subscription("orders")), *protocols)
+    assert group.answer(group.join(group_instance_id="i", protocols=protocols)).error_code is ErrorCode.none
+    assert group.describe().group_state == "PreparingRebalance"
 
 
 def test_static_members_can_rejoin_a_full_group(make_driver: Any) -> None:
@@ -179,7 +221,7 @@ def test_static_members_can_rejoin_a_full_group(make_driver: Any) -> None:
 
 def test_empty_groups_migrate_immediately(group: Any) -> None:
     group.commit(5)
-    assert group.enter("new").member_epoch == 1
+    assert group.enter("new").member_epoch == 2
     group.beat("new", -1)
     assert group.new_member()[0]
     assert group.describe().protocol_type == "consumer"
@@ -208,6 +250,25 @@ def test_the_migration_policy_can_forbid_upgrades_and_downgrades(make_driver: An
     if policy == "upgrade":
         driver.beat("new", -1)
         assert driver.consumer_group().members[0].member_id == old
+
+
+def test_no_classic_member_joins_a_consumer_group_while_migration_is_disabled(group: Any) -> None:
+    (old,), _ = classic_group(group, (0, 1, 2, 3))
+    group.enter("new", instance_id="i")
+    group.answer(group.join(group_instance_id="classic"))
+    group = group.crash(replace(group.settings, migration="disabled"))
+    for instance_id in (None, "i", "j"):
+        refused = group.answer(group.join(group_instance_id=instance_id))
+        assert refused.error_code is ErrorCode.inconsistent_group_protocol
+    assert rejoin(group, old), "it was a member before"
+    assert group.answer(group.join(group_instance_id="classic")).error_code is ErrorCode.none
+
+
+def test_a_subscription_is_parsed_only_once_the_member_has_an_id(group: Any) -> None:
+    group.enter("new")
+    _, token = group.new_member(protocols=(("range", b""),))
+    refused = group.answer(token)
+    assert (refused.error_code, refused.member_id) == (ErrorCode.inconsistent_group_protocol, "")
 
 
 def test_a_consumer_protocol_member_can_rejoin_a_downgraded_group(group: Any) -> None:

@@ -39,14 +39,14 @@ def test_new_topics_are_matched_soon_but_not_on_every_heartbeat(group: Any) -> N
     enter(group)
     group.advance(3_000)
     group.see({"orders-us": 1})
-    assert topics(group.beat("a", 1)) is None
+    assert topics(group.beat("a", 2)) is None
     group.advance(7_000)
-    assert topic_id("orders-us") in topics(group.beat("a", 1))
+    assert topic_id("orders-us") in topics(group.beat("a", 2))
     size = group.log.end_offset
     for _ in range(30):
         group.advance(30_000)
         group.see({"paid": 1})
-        assert topics(group.beat("a", 2)) is None
+        assert topics(group.beat("a", 3)) is None
     assert group.log.end_offset == size
 
 
@@ -56,10 +56,10 @@ def test_only_topics_that_the_member_may_describe_are_matched(group: Any) -> Non
     assert topics(enter(group, user="alice")) == {topic_id("orders")}
     group.see(acls=(read, Acl(2, "orders-eu", 3, "User:alice", "*", 8, 3)))
     group.advance(40_000)
-    assert topics(group.beat("a", 1, user="alice")) is None
+    assert topics(group.beat("a", 2, user="alice")) is None
     for _ in range(14):
         group.advance(40_000)
-        answer = group.beat("a", 1, user="alice")
+        answer = group.beat("a", 2, user="alice")
     assert topics(answer) == {topic_id("orders"), topic_id("orders-eu")}
 
 
@@ -71,7 +71,7 @@ def test_internal_topics_are_excluded(group: Any) -> None:
 def test_an_unused_pattern_is_removed_from_the_group(group: Any) -> None:
     enter(group)
     enter(group, "b", "paid")
-    group.beat("b", 2, topic_regex="", topic_names=("paid",))
+    group.beat("b", 3, topic_regex="", topic_names=("paid",))
     group.beat("a", -1)
     assert group.core.groups["readers"].found == {}
     assert group.crash().core.groups["readers"].found == {}
@@ -81,7 +81,7 @@ def test_the_next_coordinator_loads_the_matched_topics(group: Any) -> None:
     enter(group)
     size = group.log.end_offset
     group = group.crash()
-    assert topics(group.beat("a", 1)) is None
+    assert topics(group.beat("a", 2)) is None
     assert group.log.end_offset == size
 
 

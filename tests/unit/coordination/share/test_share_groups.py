@@ -1,6 +1,7 @@
 """Share groups in their coordinator (KIP-932): members, deliveries, locks, offsets, and what a crash leaves."""
 
 from collections import Counter
+from dataclasses import replace
 from random import Random
 from typing import Any
 
@@ -87,6 +88,33 @@ def test_all_partitions_have_a_member_and_all_members_a_partition(group: Any) ->
     assert sorted(map(len, shares)) == [1] * 7
     assert {at for own in shares for at in own} == set(range(4))
     assert (shown.group_state, shown.assignor_name) == ("Stable", "simple")
+
+
+def test_epochs_are_numbered_as_in_kafka(group: Any) -> None:
+    assert enter(group, "a", "orders", "later").member_epoch == 2
+    group.see({"later": 2})
+    assert beat(group, "a", 2).member_epoch == 4, "new partitions take two epochs"
+    group.table = replace(group.table, topics={"orders": group.table.topics["orders"]})
+    group.see()
+    assert beat(group, "a", 4).member_epoch == 5
+
+
+def test_no_member_joins_the_group_with_the_empty_id(group: Any) -> None:
+    assert beat(group, "a", 0, "orders", group_id="").error_code is ErrorCode.invalid_request
+    assert not group.core.groups
+
+
+def test_the_record_limit_counts_only_acquired_records_and_spans_partitions(group: Any) -> None:
+    enter(group, "a")
+    deliver(group, scan=(0, 3), start=0)
+    deliver(group, "a", (0, 3, Verdict.RELEASE, Verdict.ACCEPT, Verdict.RELEASE, Verdict.ACCEPT))
+    demands = [
+        Demand(place=PLACE, scan=Scan(0, 5, ((0, 5),)), records_max=4),
+        Demand(place=TopicPartition(ORDERS, 1), scan=Scan(0, 9, ((0, 9),)), start=0, records_max=2),
+    ]
+    first, second = delivered_of(group.call(requests.deliver("a", *demands))).partitions
+    assert acquired(first) == [(0, 0, 2), (2, 2, 2), (4, 5, 1)]
+    assert (acquired(second), second.next_offset) == ([(0, 1, 1)], 2)
 
 
 @pytest.mark.long

@@ -211,6 +211,7 @@ def test_topologies(driver) -> None:
 @pytest.mark.parametrize(
     ("values", "error"),
     [
+        ({"group_id": ""}, ErrorCode.invalid_request),
         ({"member_id": ""}, ErrorCode.invalid_request),
         ({"member_id": "a" * 40_000}, ErrorCode.invalid_request),
         ({"rack_id": ""}, ErrorCode.invalid_request),
