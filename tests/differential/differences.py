@@ -240,7 +240,7 @@ DIFFERENCES = (
         withholds=lambda e: e.api is Api.LIST_OFFSETS and e.failed_with("INVALID_REQUEST"),
     ),
     Difference(
-        "A group coordinator ignores a marker with a stale producer epoch, and does not report that epoch as an error.",
+        "A group coordinator reports a marker's stale producer epoch only while the producer has pending offsets.",
         lambda e, m: (
             e.api is Api.WRITE_TXN_MARKERS
             and first(e.request, "name") == "__consumer_offsets"
