@@ -34,7 +34,7 @@ INSTALL = install() { \
   $(BIN)/uv pip install --quiet --python $(BIN)/python --constraint $(CONSTRAINTS) --editable "$$1" \
   || $(BIN)/python -m pip install --quiet --disable-pip-version-check --constraint $(CONSTRAINTS) --editable "$$1"; }; install
 
-.PHONY: FORCE help serve compile quick test test-compiled test-conda test-oldest-ray test-newest-ray test-long check release-check ci-steps test-cluster test-company test-mirror test-nfs test-arm test-hosts test-emulators model sim differential mutations mutation-seeds lint docs format test-package test-released test-containers test-kubernetes test-examples test-console picture bench chaos soak interop schemas minio emulators sdist wheels image setup clean
+.PHONY: FORCE help serve compile quick test test-compiled test-conda test-oldest-ray test-newest-ray test-long check release-check ci-steps test-cluster test-company test-mirror test-nfs test-arm test-hosts test-emulators model sim differential test-kafka mutations mutation-seeds lint docs format test-package test-released test-containers test-kubernetes test-examples test-console picture bench chaos soak interop schemas minio emulators sdist wheels image setup clean
 .DEFAULT_GOAL := help
 
 $(VENV)/pyvenv.cfg: FORCE
@@ -222,6 +222,9 @@ sim: $(READY) ## Simulate whole clusters on new seeds: MINUTES=30 or SEEDS=2000;
 
 differential: $(READY) ## Compare Raylog with Apache Kafka on new seeds: MINUTES=30 or SEEDS=200; SEED=17 replays (needs Java, Maven)
 	$(BIN)/python -m tests.differential $(SEED:%=--seed=%) $(SEEDS:%=--seeds=%) $(MINUTES:%=--minutes=%) $(ARGS)
+
+test-kafka: $(READY) ## Run Apache Kafka's own integration tests against Raylog; ARGS=--help (needs Linux, Java, Maven)
+	$(BIN)/python -m tests.kafka_suite $(ARGS)
 
 mutations: $(READY) ## Disable safety checks one at a time, and verify that the simulation detects each
 	$(BIN)/python -m pytest -n logical --dist worksteal tests/sim/test_mutations.py $(ARGS)

@@ -14,7 +14,7 @@ _BUILD_S_MAX = 600
 
 def classpath() -> str:
     folder = _HERE / "target" / "libraries"
-    _build(
+    build_once(
         folder, [_HERE / "pom.xml"], "mvn", "-q", "-B", "dependency:copy-dependencies", f"-DoutputDirectory={folder}"
     )
     return str(folder / "*")
@@ -24,7 +24,8 @@ def java_command() -> list[str]:
     """Return a command that runs a class of ``java/``, whose name and arguments follow."""
     libraries = classpath()
     classes, sources = _HERE / "target" / "classes", sorted((_HERE / "java").glob("*.java"))
-    _build(classes, [_HERE / "pom.xml", *sources], "javac", "-cp", libraries, "-d", str(classes), *map(str, sources))
+    javac = ("javac", "-cp", libraries, "-d", str(classes), *map(str, sources))
+    build_once(classes, [_HERE / "pom.xml", *sources], *javac)
     return ["java", *_QUICK_START, "-cp", f"{classes}{os.pathsep}{libraries}"]
 
 
@@ -36,7 +37,7 @@ def go_program(package: str) -> str:
     return program
 
 
-def _build(folder: Path, sources: list[Path], *command: str) -> None:
+def build_once(folder: Path, sources: list[Path], *command: str) -> None:
     """Fill the folder, unless it was built from the same sources: continuous integration starts pytest once for each
     file."""
     digest = hashlib.sha256(b"".join(source.read_bytes() for source in sources)).hexdigest()

@@ -1,0 +1,76 @@
+"""Turns what a test has configured into Raylog's settings, with Raylog's own reader of ``server.properties``."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from raylog.model.config import ClusterConfig
+from raylog.model.errors import InvalidError
+from raylog.model.limits import Limits
+from raylog.model.security import CredentialAlteration, ListenerSecurity, ScramCredential, user_credentials
+from raylog.model.settings.listener_settings import named_listeners
+from raylog.model.settings.server_properties import AUTHORIZER, translate
+
+FIRST_PORT = 22000
+"""In the worker's own network."""
+_ADAPTER_LISTENER, _ADAPTER_USER = "ADAPTER", "adapter"
+
+
+class NotApplicableError(Exception):
+    """The test needs something that only Kafka's own broker has."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Settings:
+    broker: dict[str, str]
+    limits: Limits
+    security: ListenerSecurity
+    listener_users: dict[str, str]
+    credentials: list[list[CredentialAlteration]]
+    dropped: list[str]
+    """Raylog's explanation for each setting that it rejects."""
+
+
+def settings_for(test: Mapping[str, Any]) -> Settings:
+    """Translate a ``ClusterSettings`` of the Java adapter. Raises NotApplicableError."""
+    translation = translate(_with_listeners(test["properties"], test["protocols"]))
+    for rejection in translation.rejections:
+        if "Java code" in rejection:
+            raise NotApplicableError(f"broker plugin: {rejection.split()[0]}")
+    try:
+        security = ClusterConfig(broker=translation.broker, sasl_plain_without_tls=True).security
+        named_listeners(translation.broker, security)
+    except InvalidError as error:
+        raise NotApplicableError(f"rejected setting: {error}") from error
+    passwords = [user_credentials(user, password) for user, password in test["passwords"].items()]
+    return Settings(
+        broker=translation.broker,
+        limits=Limits.from_mapping(translation.limits),
+        security=security,
+        listener_users={**test["users"], _ADAPTER_LISTENER: _ADAPTER_USER},
+        credentials=[*passwords, *([_scram(each)] for each in test["credentials"])],
+        dropped=translation.rejections,
+    )
+
+
+def _with_listeners(properties: Mapping[str, str], protocols: Mapping[str, str]) -> dict[str, str]:
+    """Add the test's listeners, and one for the adapter. Kafka enforces ACLs if it has an authorizer, and Raylog if a
+    listener authenticates."""
+    settings, listeners = dict(properties), {**protocols, _ADAPTER_LISTENER: "PLAINTEXT"}
+    if settings.get(AUTHORIZER):
+        listeners["UNUSED"] = "SASL_PLAINTEXT"
+        settings["listener.name.unused.sasl.enabled.mechanisms"] = "SCRAM-SHA-256"
+        settings["super.users"] = ";".join(filter(None, [settings.get("super.users"), f"User:{_ADAPTER_USER}"]))
+    elif set(listeners.values()) != {"PLAINTEXT"}:
+        settings["allow.everyone.if.no.acl.found"] = "true"
+    ports = {name: FIRST_PORT + index for index, name in enumerate(listeners)}
+    return settings | {
+        "listeners": ",".join(f"{name}://127.0.0.1:{port}" for name, port in ports.items()),
+        "advertised.listeners": ",".join(f"{name}://localhost:{port}" for name, port in ports.items()),
+        "listener.security.protocol.map": ",".join(map(":".join, listeners.items())),
+    }
+
+
+def _scram(given: Mapping[str, Any]) -> CredentialAlteration:
+    credential = ScramCredential(given["iterations"], given["salt"], given["storedKey"], given["serverKey"])
+    return CredentialAlteration(user=given["user"], mechanism=given["mechanism"], credential=credential)
