@@ -24,6 +24,7 @@ from raylog.gateway.access.rules import (
     Rule,
     WholeRequestRule,
     group_of,
+    identified_topic_of,
     topic_of,
     transaction_of,
 )
@@ -94,7 +95,9 @@ def _checked_by_subscription(api: Api, context: RequestContext, request: Any) ->
     return api.handler(context, request)
 
 
-_PRODUCE: Final = replace(_topics(Operation.WRITE, "topic_data", "responses"), handler_rejects_unknown_ids=True)
+_PRODUCE: Final = replace(
+    _topics(Operation.WRITE, "topic_data", "responses"), need=identified_topic_of, handler_rejects_unknown_ids=True
+)
 """Producers retry after UNKNOWN_TOPIC_ID, so the handler must see that failure to keep later batches in order."""
 
 
@@ -103,7 +106,7 @@ _RULES: Final[Mapping[int, Rule]] = {
     1: _checked_by_subscription,
     2: _topics(Operation.DESCRIBE),
     3: special.metadata,
-    8: _of_group(Operation.READ, _topics(Operation.READ), topics="topics"),
+    8: _of_group(Operation.READ, replace(_topics(Operation.READ), need=identified_topic_of), topics="topics"),
     9: special.offset_fetch,
     10: special.find_coordinator,
     11: _of_group(Operation.READ),
@@ -118,8 +121,8 @@ _RULES: Final[Mapping[int, Rule]] = {
         need=group_of,
         or_cluster=True,
     ),
-    19: _topics(Operation.CREATE, or_cluster=True),
-    20: _topics(Operation.DELETE, "topics", "responses", or_cluster=True),
+    19: special.create_topics,
+    20: special.DELETED_TOPICS,
     21: _topics(Operation.DELETE),
     22: _of_transaction(unnamed=special.init_producer_id),
     23: _topics(Operation.DESCRIBE),

@@ -61,6 +61,12 @@ def topic_of(context: RequestContext, item: Any) -> NamedResource | None:
     return None if topic is None else (Resource.TOPIC, topic.name)
 
 
+def identified_topic_of(context: RequestContext, item: Any) -> NamedResource | None:
+    """Like ``topic_of``, for an API whose versions have either names or ids. The zero id is decoded as None, and is
+    unknown like any other id without a topic."""
+    return None if getattr(item, "name", "") is None and item.topic_id is None else topic_of(context, item)
+
+
 def group_of(context: RequestContext, item: Any) -> NamedResource:
     """Return the ACL resource (type, name) of a group. ``item`` is the group id, or a protocol struct that has one."""
     return Resource.GROUP, item if isinstance(item, str) else str(item.group_id)

@@ -34,6 +34,8 @@ from raylog.protocol.kafka.offsets import (
     OffsetFetchResponseTopics,
 )
 from raylog.protocol.kafka.topics import (
+    CreatableTopicResult,
+    CreateTopicsRequest,
     DescribeTopicPartitionsRequest,
     DescribeTopicPartitionsResponse,
     MetadataRequest,
@@ -47,6 +49,7 @@ from raylog.protocol.kafka.transactions import (
     InitProducerIdResponse,
 )
 from raylog.protocol.refusals import item_type, refusal, response_with
+from raylog.protocol.values import i16, i32
 
 _TOPIC_DENIED: Final = ErrorCode.topic_authorization_failed
 _TOPICS: Final = PerItemRule(
@@ -102,6 +105,47 @@ def describe_topic_partitions(
     if not topics:
         return response_with(DescribeTopicPartitionsResponse, ErrorCode.none, next_cursor=None)
     return api.handler(context, replace(request, topics=topics))
+
+
+_CREATED_TOPICS: Final = replace(_TOPICS, operation=Operation.CREATE, or_cluster=True)
+
+
+def create_topics(api: Api, context: RequestContext, request: CreateTopicsRequest) -> HandlerResult:
+    """Authorize CreateTopics. The response describes a new topic only with DESCRIBE_CONFIGS permission (KIP-525)."""
+
+    def authorized(topic: CreatableTopicResult) -> CreatableTopicResult:
+        if topic.error_code or context.may(Operation.DESCRIBE_CONFIGS, Resource.TOPIC, topic.name):
+            return topic
+        return replace(
+            topic,
+            topic_config_error_code=i16(_TOPIC_DENIED),
+            num_partitions=i32(-1),
+            replication_factor=i16(-1),
+            configs=(),
+        )
+
+    return transform_response(
+        context,
+        _CREATED_TOPICS(api, context, request),
+        lambda _, response: replace(response, topics=tuple(map(authorized, response.topics))),
+    )
+
+
+class _DeletionRule(PerItemRule):
+    """Authorizes DeleteTopics. A client that may only describe a topic learns whether it exists, and its name."""
+
+    def refusal(self, context: RequestContext, kind: Any, item: Any) -> Any:
+        need = self.need(context, item)
+        if need is None or context.is_reserved(self.operation, *need) or not context.may(Operation.DESCRIBE, *need):
+            return super().refusal(context, kind, item)
+        if need[1] not in context.table.topics:
+            return refusal(kind, item, ErrorCode.unknown_topic_or_partition)
+        return replace(super().refusal(context, kind, item), name=need[1])
+
+
+DELETED_TOPICS: Final[PerItemRule] = _DeletionRule(
+    operation=Operation.DELETE, request_field="topics", response_field="responses", need=topic_of, or_cluster=True
+)
 
 
 class _ConfigRule(PerItemRule):

@@ -87,6 +87,15 @@ class Acl(NamedTuple):
             return False
         return name.startswith(self.name) if self.pattern == Pattern.PREFIXED else self.name in (name, EVERYTHING)
 
+    def covers(self, other: "Acl") -> bool:
+        """Return whether the ACL's resource pattern matches every resource that the pattern of ``other`` matches."""
+        if self.pattern == Pattern.LITERAL and self.name == EVERYTHING:
+            return self.resource == other.resource
+        if self.pattern == Pattern.LITERAL and other.pattern == Pattern.PREFIXED:
+            return False
+        is_wildcard = other.pattern == Pattern.LITERAL and other.name == EVERYTHING
+        return not is_wildcard and self.applies_to(other.resource, other.name)
+
     def is_for(self, user: str, host: str) -> bool:
         if self.principal not in (USER_PREFIX + user, USER_PREFIX + EVERYTHING):
             return False
@@ -179,8 +188,8 @@ class Authorizer:
         return decision
 
     def allows_any(self, user: str, host: str, operation: int, resource: int) -> bool:
-        """Return whether the client has an ALLOW entry for the operation on any resource of this type, and no DENY
-        entry for it on ``*``.
+        """Return whether the client has an ALLOW entry for the operation on any resource of this type, which none of
+        its DENY entries cancels entirely.
 
         The result is always True for super users, and if ``allow.everyone.if.no.acl.found`` is enabled.
         """
@@ -188,8 +197,8 @@ class Authorizer:
             return True
         own = [acl for acl in self._acls if acl.resource == resource and acl.is_for(user, host)]
         same = [acl for acl in own if acl.operation in (operation, Operation.ALL)]
-        is_denied_all = any(acl.permission == Permission.DENY and acl.name == EVERYTHING for acl in same)
-        return not is_denied_all and any(acl.permission == Permission.ALLOW for acl in same)
+        denied = [acl for acl in same if acl.permission == Permission.DENY]
+        return any(acl.permission == Permission.ALLOW and not any(one.covers(acl) for one in denied) for acl in same)
 
     def _about(self, resource: int, name: str) -> list[Acl]:
         """Return the ACLs of all users whose resource pattern matches this resource: by name, prefix or wildcard."""

@@ -17,6 +17,7 @@ from typing import Any, Final
 
 from raylog.model.errors import InvalidError
 from raylog.model.runtime.buffers import Buffer
+from raylog.protocol.kafka.records import topic_key
 from raylog.protocol.values import to_ms
 from raylog.protocol.varints import read_uvarint
 from raylog.protocol.wire import RequestHead
@@ -152,7 +153,7 @@ class ProduceRecogniser:
             body_start=head.body_start,
             acks=request.acks,
             timeout_s=to_ms(request.timeout) / 1000,
-            topic=topic.topic_id if has_topic_id else topic.name,
+            topic=topic_key(None, topic.topic_id) if has_topic_id else topic.name,
             has_topic_id=has_topic_id,
             is_flexible=is_flexible,
         )

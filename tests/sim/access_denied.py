@@ -23,7 +23,7 @@ from raylog.protocol.error_codes import error_codes
 from tests.kafka_answers.asking import request_by_id
 from tests.sim.access_shape import ALLOW_EVERYONE, SASL_PORT_OFFSET, AccessShape
 from tests.sim.clients import World
-from tests.sim.kafka import Api, Connection, Gone
+from tests.sim.kafka import DELETE_TOPICS, Api, Connection, Gone
 from tests.sim.loop import Process
 
 USER, PASSWORD, MECHANISM = "outsider", "password", "SCRAM-SHA-256"
@@ -40,6 +40,8 @@ _LISTS = {16: "groups", 66: "transaction_states"}
 _WITHOUT_ERROR_CODE = {(35, 1): "results", (35, 2): "results"}
 """These versions of DescribeLogDirs refuse a request with an empty list."""
 _REFUSALS = {*AUTHORIZATION_ERRORS.values(), ErrorCode.unknown_topic_id}
+_DELETION_REFUSALS = {*_REFUSALS, ErrorCode.unknown_topic_or_partition}
+"""A client that may describe a topic learns that it is missing."""
 
 
 class Denial(NamedTuple):
@@ -172,7 +174,8 @@ class DeniedClient:
     def _check(self, response: Any, subject: str) -> None:
         codes, key = error_codes(response), response.__api_key__
         listed = _LISTS.get(key) or _WITHOUT_ERROR_CODE.get((key, response.__version__))
-        is_refusal = not getattr(response, listed) if listed else bool(codes) and codes <= _REFUSALS
+        refusals = _DELETION_REFUSALS if key == DELETE_TOPICS.key else _REFUSALS
+        is_refusal = not getattr(response, listed) if listed else bool(codes) and codes <= refusals
         if not is_refusal:
             api = f"{served_apis()[key].name} v{response.__version__}"
             errors = sorted(code.name for code in codes)

@@ -134,6 +134,30 @@ def test_whether_there_is_any_topic_to_write_to():
 
 
 @pytest.mark.parametrize(
+    ("allowed", "denied", "remains"),
+    [
+        ("ab", "ab", False),
+        ("ab", "a…", False),
+        ("ab", "ab…", False),
+        ("ab…", "a…", False),
+        ("ab…", "ab…", False),
+        ("*", "*", False),
+        ("ab", "a", True),
+        ("ab", "abc…", True),
+        ("ab…", "ab", True),
+        ("ab…", "abc…", True),
+        ("*", "a…", True),
+        ("*", "*…", True),
+    ],
+)
+def test_a_permission_counts_unless_a_denial_cancels_all_of_it(allowed, denied, remains):
+    def entry(name, deny):
+        return acl(name.removesuffix("…"), WRITE, prefix=name.endswith("…"), deny=deny)
+
+    assert Authorizer([entry(allowed, False), entry(denied, True)]).allows_any("alice", "h", WRITE, TOPIC) is remains
+
+
+@pytest.mark.parametrize(
     ("name", "pattern", "found"),
     [
         (None, Pattern.ANY, ["*", "orders", "ord…", "x"]),

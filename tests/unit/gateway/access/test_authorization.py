@@ -269,3 +269,55 @@ def test_a_kafka_streams_application_needs_access_to_all_its_topics() -> None:
     shown, hidden = read(request, answer).groups
     assert (shown.error_code, shown.topology.epoch) == (ErrorCode.none, 0)
     assert (hidden.error_code, hidden.topology) == (ErrorCode.topic_authorization_failed, None)
+
+
+def allowing(*operations):
+    return [Acl(2, "*", 3, "User:alice", "*", operation, 3) for operation in operations]
+
+
+@pytest.mark.parametrize(
+    ("operations", "name", "code"),
+    [
+        ((), MINE, ErrorCode.topic_authorization_failed),
+        ((), "new", ErrorCode.topic_authorization_failed),
+        ((Operation.DESCRIBE,), MINE, ErrorCode.topic_authorization_failed),
+        ((Operation.DESCRIBE,), "new", ErrorCode.unknown_topic_or_partition),
+    ],
+)
+def test_a_denied_deletion_reveals_a_missing_topic_only_with_describe_permission(operations, name, code):
+    request = sample(request_schema(20, 5), name)
+    api, context = replace(served_apis()[20], handler=unused), context_of(request, *allowing(*operations))
+    assert error_codes(read(request, authorize(api, context, given(request)))) == {code}
+
+
+@pytest.mark.parametrize(("operations", "name"), [((), None), ((Operation.DESCRIBE,), MINE)])
+def test_a_denied_deletion_by_id_names_the_topic_only_with_describe_permission(operations, name):
+    request = sample(request_schema(20, 6))
+    request = replace(request, topics=(replace(request.topics[0], name=None),))
+    api, context = replace(served_apis()[20], handler=unused), context_of(request, *allowing(*operations))
+    (result,) = read(request, authorize(api, context, given(request))).responses
+    assert (result.name, result.error_code) == (name, ErrorCode.topic_authorization_failed)
+
+
+@pytest.mark.parametrize("may_describe", [False, True])
+def test_a_new_topics_settings_are_returned_only_with_permission_to_describe_them(may_describe):
+    request = sample(request_schema(19, 7))
+    response = replace(sample(response_schema(19, 7)), throttle_time=NO_THROTTLE)
+    response = replace(response, topics=(replace(response.topics[0], topic_config_error_code=0),))
+    acls = allowing(Operation.CREATE, *[Operation.DESCRIBE_CONFIGS] * may_describe)
+    api = replace(served_apis()[19], handler=lambda *_: response)
+    (topic,) = read(request, authorize(api, context_of(request, *acls), given(request))).topics
+    assert (topic.error_code, topic.topic_id) == (ErrorCode.none, IDS[MINE])
+    found = topic.topic_config_error_code, topic.num_partitions, len(topic.configs)
+    assert found == ((0, 1, 1) if may_describe else (ErrorCode.topic_authorization_failed, -1, 0))
+
+
+def test_the_zero_topic_id_is_unknown_and_not_the_empty_name():
+    produce, commit = sample(request_schema(0, 13), "without an id"), sample(request_schema(8, 10), "without an id")
+    others = [Acl(type_, "*", 3, "User:alice", "*", Operation.ALL, 3) for type_ in (3, 5)]
+    seen = []
+    api = replace(served_apis()[0], handler=lambda _, asked: seen.append(asked))
+    authorize(api, context_of(produce, *others), given(produce))
+    assert seen == [given(produce)]  # the handler rejects unknown ids
+    response = authorize(replace(served_apis()[8], handler=unused), context_of(commit, *others), given(commit))
+    assert error_codes(response) == {ErrorCode.unknown_topic_id}

@@ -183,8 +183,9 @@ async def test_unroutable_partitions_fail_without_a_request_to_a_leader(world):
         ("t", 2): ErrorCode.unknown_topic_or_partition,
         ("nobody", 0): ErrorCode.unknown_topic_or_partition,
     }
-    unknown = await client.ask(produce({("t", 0): BATCH}, version=13, ids={"t": None}))
-    assert [code for code, _ in results(unknown).values()] == [ErrorCode.unknown_topic_id]
+    for _ in range(2):  # the second request takes the fast path
+        unknown = await client.ask(produce({("t", 0): BATCH}, version=13, ids={"t": None}))
+        assert [code for code, _ in results(unknown).values()] == [ErrorCode.unknown_topic_id]
 
 
 async def test_acks_other_than_all_one_and_none_are_refused(world):
