@@ -28,8 +28,10 @@ _CONTROLLERS: Final = 2
 
 @handles(DescribeClusterRequest, 0, 2)
 def describe_cluster(context: RequestContext, request: DescribeClusterRequest) -> DescribeClusterResponse:
-    """DescribeCluster (key 60), versions 0-2: KIP-700, KIP-919 (endpoint type), KIP-1073 (fenced brokers, of which
-    Raylog has none).
+    """DescribeCluster (key 60), versions 0-2: KIP-700, KIP-919 (endpoint type), KIP-1073 (fenced brokers).
+
+    Kafka lists fenced brokers so that operators can unregister them. Raylog lists none, because it retires a departed
+    node's broker by itself.
 
     The controller does not speak the Kafka protocol. A request for controller endpoints gets the same error as from a
     Kafka broker.

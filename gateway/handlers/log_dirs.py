@@ -31,42 +31,24 @@ async def describe_log_dirs(context: RequestContext, request: DescribeLogDirsReq
 
     Clients query every broker and sum the sizes, so each partition is reported only by the broker that Metadata
     advertises as its leader, or by its first replica if an assignment lacks that broker. The sizes come from the leader
-    processes. If one does not respond, its partitions are omitted, as for an offline disk.
+    processes. If one does not respond, its partitions are omitted. The directory is listed regardless, because Java's
+    admin client takes a response without one for a denial.
     """
-    by_dir: dict[str, dict[str, list[DescribeLogDirsPartition]]] = {}
-    for response in await _ask_leaders(context, request, context.head.api_version):
-        for result in response.results:
-            topics = by_dir.setdefault(result.log_dir, {})
-            for topic in result.topics:
-                own = [part for part in topic.partitions if _is_own(context, topic.name, part.partition_index)]
-                if own:
-                    topics.setdefault(topic.name, []).extend(own)
-    return DescribeLogDirsResponse(
-        throttle_time=NO_THROTTLE,
-        error_code=ErrorCode.none,
-        results=tuple(
-            DescribeLogDirsResult(
-                error_code=ErrorCode.none,
-                log_dir=log_dir,
-                topics=tuple(
-                    DescribeLogDirsTopic(name=topic_name(name), partitions=tuple(partitions))
-                    for name, partitions in topics.items()
-                ),
-            )
-            for log_dir, topics in by_dir.items()
-        ),
-    )
+    by_topic: dict[str, list[DescribeLogDirsPartition]] = {}
+    for response in await _ask_leaders(context, request):
+        for topic in (topic for result in response.results for topic in result.topics):
+            if own := [part for part in topic.partitions if _is_own(context, topic.name, part.partition_index)]:
+                by_topic.setdefault(topic.name, []).extend(own)
+    topics = tuple(DescribeLogDirsTopic(name=topic_name(name), partitions=tuple(own)) for name, own in by_topic.items())
+    bucket = DescribeLogDirsResult(error_code=ErrorCode.none, log_dir=context.services.store.url, topics=topics)
+    return DescribeLogDirsResponse(throttle_time=NO_THROTTLE, error_code=ErrorCode.none, results=(bucket,))
 
 
-async def _ask_leaders(
-    context: RequestContext, request: DescribeLogDirsRequest, version: int
-) -> list[DescribeLogDirsResponse]:
-    """Send DescribeLogDirs, in the given API ``version``, to every leader process that has partitions.
-
-    Return their responses, omitting leaders that are unavailable.
-    """
+async def _ask_leaders(context: RequestContext, request: DescribeLogDirsRequest) -> list[DescribeLogDirsResponse]:
+    """Send DescribeLogDirs to every leader process that has partitions, and return the available ones' responses."""
+    topics, version = context.table.topics.values(), context.head.api_version
     responses = await context.router.send_all(
-        request, context.table.topics.values(), client_id=context.client_id, timeout_s=_TIMEOUT_S, version=version
+        request, topics, client_id=context.client_id, timeout_s=_TIMEOUT_S, version=version
     )
     return [response for _, response in responses if not isinstance(response, StaleRouteError | RetryError)]
 
@@ -83,21 +65,14 @@ def _is_own(context: RequestContext, name: str, partition: int) -> bool:
     return owner == context.shown_broker.broker_id
 
 
-_DESCRIBE_VERSION: Final = 4
-
-
 @handles(AlterReplicaLogDirsRequest, 1, 2)
-async def alter_replica_log_dirs(
-    context: RequestContext, request: AlterReplicaLogDirsRequest
-) -> AlterReplicaLogDirsResponse:
+def alter_replica_log_dirs(context: RequestContext, request: AlterReplicaLogDirsRequest) -> AlterReplicaLogDirsResponse:
     """AlterReplicaLogDirs (key 34), versions 1-2: KIP-113. The bucket is the only log dir, and every partition is in
     it. A request to move a partition there succeeds, and any other directory is reported as missing."""
-    responses = await _ask_leaders(context, DescribeLogDirsRequest(topics=()), _DESCRIBE_VERSION)
-    dirs = {result.log_dir for response in responses for result in response.results}
     codes: dict[str, dict[int, ErrorCode]] = {}
     for wanted in request.dirs:
         for topic in wanted.topics:
-            found = {int(number): _code(context, dirs, wanted.path, topic.name, number) for number in topic.partitions}
+            found = {int(number): _code(context, wanted.path, topic.name, number) for number in topic.partitions}
             codes.setdefault(topic.name, {}).update(found)
     return AlterReplicaLogDirsResponse(
         throttle_time=NO_THROTTLE,
@@ -114,13 +89,8 @@ async def alter_replica_log_dirs(
     )
 
 
-def _code(context: RequestContext, dirs: set[str], path: str, name: str, number: int) -> ErrorCode:
-    """Return the AlterReplicaLogDirs error code for moving a partition to the log dir ``path``.
-
-    ``dirs`` has the log dirs that the leaders report, and is empty if all leaders are unavailable.
-    """
-    if not dirs:
-        return ErrorCode.replica_not_available
-    if path not in dirs:
+def _code(context: RequestContext, path: str, name: str, number: int) -> ErrorCode:
+    """Return the AlterReplicaLogDirs error code for moving a partition to the log dir ``path``."""
+    if path != context.services.store.url:
         return ErrorCode.log_dir_not_found
     return ErrorCode.none if context.table.has_partition(name, number) else ErrorCode.unknown_topic_or_partition

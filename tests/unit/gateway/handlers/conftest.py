@@ -322,6 +322,7 @@ class Desk:
             host="127.0.0.1",
             port=1,
             user="ANONYMOUS",
+            login=None,
             software=("unknown", "unknown"),
             has_producer_id=False,
             presence=Presence(SimpleNamespace(has_disconnected=False, is_closed=False), SystemClock()),
@@ -365,7 +366,7 @@ class Desk:
             recompressor=None,  # type: ignore[arg-type]
             linked=Budget(limits.linked_bytes_max),
             fetches=None,  # type: ignore[arg-type]
-            store=None,  # type: ignore[arg-type]
+            store=SimpleNamespace(url="s3://bucket"),  # type: ignore[arg-type]
             controller=self.controller,  # type: ignore[arg-type]
             broker=broker,
             broker_probes=BrokerProbes(self.routes, self.controller, clock, log),

@@ -2,18 +2,20 @@
 
 import asyncio
 from dataclasses import replace
-from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 from kio.schema.errors import ErrorCode
 
 from raylog.gateway.registry import CloseConnection
+from raylog.model.errors import RetryError
 from raylog.model.ids import LeaderId
 from raylog.model.routing import GroupsTopic
 from raylog.protocol.messages import request_types
 from raylog.protocol.values import ms
 
-CLUSTER, PARTITIONS, COORDINATOR, PRODUCER_ID, QUORUM, LOG_DIRS = 60, 75, 10, 22, 55, 34
+CLUSTER, PARTITIONS, COORDINATOR, PRODUCER_ID, QUORUM = 60, 75, 10, 22, 55
+LOG_DIRS, DESCRIBE_LOG_DIRS = 34, 35
 
 
 @pytest.mark.parametrize("version", range(3))
@@ -207,13 +209,7 @@ async def test_the_controller_is_the_quorum(desk, version: int) -> None:
 
 
 @pytest.mark.parametrize("version", [1, 2])
-async def test_the_bucket_is_the_only_log_dir(desk, monkeypatch, version: int) -> None:
-    leaders = []
-
-    async def send_all(*_: object, **__: object):
-        return leaders
-
-    monkeypatch.setattr(desk.services.leaders.router, "send_all", send_all)
+async def test_the_bucket_is_the_only_log_dir(desk, version: int) -> None:
     types = request_types(LOG_DIRS, version)
 
     async def alter(path: str):
@@ -221,7 +217,11 @@ async def test_the_bucket_is_the_only_log_dir(desk, monkeypatch, version: int) -
         answer = await desk.ask(LOG_DIRS, version, dirs=(types.AlterReplicaLogDir(path=path, topics=topics),))
         return [part.error_code.name for topic in answer.results for part in topic.partitions]
 
-    assert await alter("s3://bucket") == ["replica_not_available"] * 4
-    leaders.append((1, SimpleNamespace(results=[SimpleNamespace(log_dir="s3://bucket")])))
     assert await alter("s3://bucket") == ["none", "none", "none", "unknown_topic_or_partition"]
     assert await alter("/var/kafka") == ["log_dir_not_found"] * 4
+
+
+async def test_the_bucket_is_listed_while_no_leader_responds(desk, monkeypatch) -> None:
+    monkeypatch.setattr(desk.services.leaders.router, "send", AsyncMock(side_effect=RetryError("The leader is down.")))
+    (result,) = (await desk.ask(DESCRIBE_LOG_DIRS, 4, topics=None)).results
+    assert (result.error_code, result.log_dir, result.topics) == (ErrorCode.none, "s3://bucket", ())
