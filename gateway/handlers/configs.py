@@ -21,7 +21,7 @@ from raylog.model.routing import BrokerEndpoint, RoutingTable
 from raylog.model.runtime.clock import yielding
 from raylog.model.settings import broker_config, client_metrics, group_config, topic_config
 from raylog.model.settings.broker_config import of_broker
-from raylog.model.settings.config_key import DELETE, SET, ConfigEntry, ResourceType
+from raylog.model.settings.config_key import DELETE, SET, ConfigEntry, ConfigSource, ResourceType
 from raylog.model.settings.topic_config import topic_name_fault
 from raylog.model.text.urls import redact
 from raylog.protocol.gather import GatherBuffer
@@ -98,6 +98,8 @@ async def _alter(
     for resource, changes in asked:
         if times[resource] > 1:
             results[resource] = ErrorCode.invalid_request, "The resource appears more than once in the request."
+        elif resource == (ResourceType.TOPIC, ""):
+            results[resource] = ErrorCode.invalid_request, "Name a topic, or set the topics' defaults on the brokers."
         elif (fault := _fault_of(changes) or _resource_fault(context, *resource)) is not None:
             results[resource] = fault
         else:
@@ -272,7 +274,7 @@ def _entries(context: RequestContext, kind: int, name: str) -> list[ConfigEntry]
     if kind == ResourceType.CLIENT_METRICS:
         return client_metrics.describe(own)
     if kind == ResourceType.GROUP:
-        return group_config.describe(own, table.broker_configs)
+        return group_config.describe(own, _group_defaults(table))
     broker = _broker(context, name)
     if broker is None:
         return broker_config.describe_cluster_defaults(own)
@@ -281,6 +283,15 @@ def _entries(context: RequestContext, kind: int, name: str) -> list[ConfigEntry]
     facts = {key: redact(value) for key, value in table.static_broker_configs.items()}
     facts |= _read_only_settings(context, broker)
     return broker_config.describe(own, table.cluster_broker_configs | others, facts)
+
+
+def _group_defaults(table: RoutingTable) -> dict[ConfigSource, Mapping[str, str]]:
+    """Return the broker settings by source. Of several brokers' own values, the most recent one is in force."""
+    return {
+        ConfigSource.DYNAMIC_BROKER: {name: value for (_, name), value in table.own_broker_configs.items()},
+        ConfigSource.DYNAMIC_DEFAULT_BROKER: table.cluster_broker_configs,
+        ConfigSource.STATIC_BROKER: table.static_broker_configs,
+    }
 
 
 def _read_only_settings(context: RequestContext, broker: BrokerEndpoint) -> dict[str, str]:

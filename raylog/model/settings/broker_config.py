@@ -12,7 +12,7 @@ from raylog.model.acls import Acl, Authorizer
 from raylog.model.admin import ConfigChange
 from raylog.model.errors import InvalidError
 from raylog.model.ids import BrokerId, broker_named
-from raylog.model.settings.broker_config_keys import BROKER_CONFIGS, find, is_acted_on, known
+from raylog.model.settings.broker_config_keys import BROKER_CONFIGS, THROTTLES, find, is_acted_on, known
 from raylog.model.settings.config_key import ConfigEntry, ConfigKey, ConfigSource, apply_changes, entry
 
 OwnConfigs = Mapping[tuple[BrokerId, str], str]
@@ -128,7 +128,8 @@ def altered(current: Mapping[str, str], changes: Sequence[ConfigChange]) -> dict
 def describe(own: Mapping[str, str], cluster: Mapping[str, str], facts: Mapping[str, str]) -> list[ConfigEntry]:
     """Return a broker's DescribeConfigs entries. ``own`` holds the per-broker overrides, ``cluster`` the cluster-wide
     ones, and ``facts`` the static values of this node and process."""
-    keys = [key for name in sorted({*BROKER_CONFIGS, *own, *cluster, *facts}) if (key := find(name)) is not None]
+    names = {*BROKER_CONFIGS.keys() - THROTTLES, *own, *cluster, *facts}
+    keys = [key for name in sorted(names) if (key := find(name)) is not None]
     sources = {
         ConfigSource.DYNAMIC_BROKER: own,
         ConfigSource.DYNAMIC_DEFAULT_BROKER: cluster,

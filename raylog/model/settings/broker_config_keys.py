@@ -54,6 +54,12 @@ _B, _S, _I, _L, _D, _SHORT, _LIST = (
 SUPER_USERS: Final = "super.users"
 DEAD_LETTER_PREFIX: Final = "errors.deadletterqueue.topic.name.prefix"
 DEAD_LETTER_CREATION: Final = "errors.deadletterqueue.auto.create.topics.enable"
+THROTTLES: Final = (
+    "leader.replication.throttled.rate",
+    "follower.replication.throttled.rate",
+    "replica.alter.log.dirs.io.max.bytes.per.second",
+)
+"""The replication throttles. As in Kafka, DescribeConfigs lists them only while they are set."""
 _INT_MAX: Final = 2**31 - 1
 _SHOWN = "It only determines how many replicas clients see."
 _ONE_COPY = "the bucket provides durability and determines the number of copies."
@@ -373,9 +379,7 @@ BROKER_CONFIGS: Final = table(
     _key("metric.reporters", _LIST, "", "metrics are exposed for Prometheus at the address set by --metrics.", _NONE),
     _key("transaction.partition.verification.enable", _B, "true",
          "a partition always verifies a transaction with the coordinator before accepting its first records.", _NONE),
-    _key("leader.replication.throttled.rate", _L, UNLIMITED, _NO_COPYING, _NONE, at_least(0)),
-    _key("follower.replication.throttled.rate", _L, UNLIMITED, _NO_COPYING, _NONE, at_least(0)),
-    _key("replica.alter.log.dirs.io.max.bytes.per.second", _L, UNLIMITED, _NO_COPYING, _NONE, at_least(0)),
+    *(_key(name, _L, UNLIMITED, _NO_COPYING, _NONE, at_least(0)) for name in THROTTLES),
     _key("log.cleaner.threads", _I, 1, _CLEANED_IN_TASKS, _NONE, at_least(0)),
     _key("log.cleaner.backoff.ms", _L, 15_000, _CLEANED_IN_TASKS, _NONE, at_least(0)),
     _key("log.cleaner.dedupe.buffer.size", _L, 134_217_728, _CLEANED_IN_TASKS, _NONE),

@@ -5,7 +5,7 @@ subscriptions, at the shortest of their intervals.
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from raylog.model.admin import ConfigChange
@@ -82,8 +82,9 @@ def altered(current: Mapping[str, str], changes: Sequence[ConfigChange]) -> dict
 
 
 def describe(configs: Mapping[str, str]) -> list[ConfigEntry]:
-    """Return a subscription's DescribeConfigs entries."""
-    return [entry(key, ((key.name, configs, ConfigSource.CLIENT_METRICS),)) for key in CLIENT_METRICS.values()]
+    """Return a subscription's DescribeConfigs entries. As in Kafka, a default is not among the synonyms."""
+    entries = (entry(key, ((key.name, configs, ConfigSource.CLIENT_METRICS),)) for key in CLIENT_METRICS.values())
+    return [replace(each, synonyms=each.synonyms[:-1]) for each in entries]
 
 
 def _patterns(rules: Sequence[str]) -> dict[str, Any]:

@@ -174,13 +174,13 @@ def value_of(name: str, configs: Mapping[str, str]) -> str:
     return configs.get(name, "").strip() or GROUP_CONFIGS[name].default or ""
 
 
-def describe(configs: Mapping[str, str], broker_configs: Mapping[str, str]) -> list[ConfigEntry]:
-    """Return a group's DescribeConfigs entries."""
-    return [_entry(key, configs, broker_configs) for key in GROUP_CONFIGS.values()]
+def describe(configs: Mapping[str, str], broker: Mapping[ConfigSource, Mapping[str, str]]) -> list[ConfigEntry]:
+    """Return a group's DescribeConfigs entries. ``broker`` has the broker settings, highest precedence first."""
+    return [_entry(key, configs, broker) for key in GROUP_CONFIGS.values()]
 
 
-def _entry(key: ConfigKey, configs: Mapping[str, str], broker_configs: Mapping[str, str]) -> ConfigEntry:
-    defaults = ((name, broker_configs, ConfigSource.DYNAMIC_DEFAULT_BROKER) for name in key.synonyms)
+def _entry(key: ConfigKey, configs: Mapping[str, str], broker: Mapping[ConfigSource, Mapping[str, str]]) -> ConfigEntry:
+    defaults = ((name, values, source) for name in key.synonyms for source, values in broker.items())
     return entry(key, ((key.name, configs, ConfigSource.GROUP), *defaults))
 
 

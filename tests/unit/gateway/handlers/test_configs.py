@@ -9,7 +9,7 @@ from kio.schema.errors import ErrorCode
 from raylog.gateway.handlers import configs
 from raylog.model.admin import ConfigChange
 from raylog.model.ids import VIRTUAL_ID_STEP, BrokerId
-from raylog.model.settings.broker_config_keys import BROKER_CONFIGS
+from raylog.model.settings.broker_config_keys import BROKER_CONFIGS, THROTTLES
 from raylog.model.settings.topic_config import TOPIC_CONFIGS
 from raylog.protocol.messages import request_types
 from tests.unit.gateway.handlers.conftest import broker_settings
@@ -54,7 +54,7 @@ async def test_all_settings_of_a_topic(desk, version: int) -> None:
 
 @pytest.mark.parametrize("version", range(1, 5))
 async def test_a_request_without_keys_returns_all_settings(desk, version: int) -> None:
-    for resource, known in (((TOPIC, "alpha"), TOPIC_CONFIGS), ((BROKER, "1"), BROKER_CONFIGS)):
+    for resource, known in (((TOPIC, "alpha"), TOPIC_CONFIGS), ((BROKER, "1"), BROKER_CONFIGS.keys() - THROTTLES)):
         (result,) = (await describe(desk, version, (*resource, ()))).results
         assert {config.name for config in result.configs} == set(known)
 
@@ -76,7 +76,7 @@ async def test_settings_of_a_broker(desk) -> None:
     desk.controller.change(**broker_settings(cluster={"num.partitions": "6"}, own=own))
     (result,) = (await describe(desk, 4, (BROKER, "2", None), synonyms=True)).results
     configs = {config.name: config for config in result.configs}
-    assert set(configs) == set(BROKER_CONFIGS)
+    assert set(configs) == BROKER_CONFIGS.keys() - THROTTLES
     assert (configs["num.partitions"].value, configs["num.partitions"].config_source) == ("7", 2)
     assert [(s.value, s.source) for s in configs["num.partitions"].synonyms] == [("7", 2), ("6", 3), ("1", 5)]
     assert (configs["num.io.threads"].value, configs["num.io.threads"].config_source) == ("4", 2)
@@ -334,3 +334,35 @@ async def test_equal_settings_are_built_once_per_request(desk) -> None:
     with patch.object(configs, "_entries", wraps=configs._entries) as built:
         assert (await describe(desk, 4, *resources * 5)).results == singly * 5
     assert built.call_count == 3
+
+
+@pytest.mark.parametrize("name", THROTTLES)
+async def test_a_throttle_is_listed_only_while_it_is_set(desk, name: str) -> None:
+    desk.controller.change(**broker_settings(own={(BrokerId(1), name): "5"}))
+    results = (await describe(desk, 4, (BROKER, "1", (name,)), (BROKER, "2", (name,)))).results
+    assert [[config.value for config in result.configs] for result in results] == [["5"], []]
+
+
+async def test_a_groups_setting_names_the_source_of_each_default(desk) -> None:
+    name = "group.consumer.session.timeout.ms"
+    layers = {"file": {name: "46000"}, "cluster": {name: "47000"}, "own": {(BrokerId(2), name): "48000"}}
+    expected, chosen = [("45000", 5)], {}
+    for (layer, values), source in zip(layers.items(), (4, 3, 2), strict=True):
+        chosen[layer] = values
+        expected.insert(0, (*values.values(), source))
+        desk.controller.change(**broker_settings(**chosen))
+        (result,) = (await describe(desk, 4, (GROUP, "g", (name.removeprefix("group."),)), synonyms=True)).results
+        (config,) = result.configs
+        assert (config.value, config.config_source) == expected[0]
+        assert [(synonym.value, synonym.source) for synonym in config.synonyms] == expected
+
+
+async def test_a_subscriptions_defaults_are_not_synonyms(desk) -> None:
+    await increment(desk, 1, (CLIENT_METRICS, "slow", [("metrics", SET, "*")]))
+    (result,) = (await describe(desk, 4, (CLIENT_METRICS, "slow", None), synonyms=True)).results
+    assert [(one.name, one.source) for config in result.configs for one in config.synonyms] == [("metrics", 7)]
+
+
+async def test_topics_have_no_default_resource_to_change(desk) -> None:
+    (response,) = (await increment(desk, 1, (TOPIC, "", [("retention.ms", SET, "1")]))).responses
+    assert response.error_code is ErrorCode.invalid_request

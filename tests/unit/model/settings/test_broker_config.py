@@ -12,6 +12,7 @@ from raylog.model.settings.broker_config import (
     effective,
     validate,
 )
+from raylog.model.settings.broker_config_keys import THROTTLES
 from raylog.model.settings.config_key import ConfigSource
 from raylog.model.settings.topic_config import TOPIC_CONFIGS
 
@@ -67,7 +68,7 @@ def test_a_setting_can_be_changed_and_reverted() -> None:
 
 def test_describe_shows_static_values_overrides_and_defaults() -> None:
     entries = {entry.name: entry for entry in describe({}, {"num.partitions": "6"}, {"broker.id": "4"})}
-    assert list(entries) == sorted(BROKER_CONFIGS)
+    assert list(entries) == sorted(BROKER_CONFIGS.keys() - THROTTLES)
     assert (entries["num.partitions"].value, entries["num.partitions"].source) == (
         "6",
         ConfigSource.DYNAMIC_DEFAULT_BROKER,
