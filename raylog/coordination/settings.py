@@ -119,8 +119,9 @@ class TransactionSettings(LogSettings):
 
     @property
     def expiration_check_interval_ms(self) -> int:
-        """An hour, as in Kafka, unless ids expire sooner. It is at least a minute, because a check visits every id."""
-        return max(60_000, min(3_600_000, self.expiration_ms))
+        """A tenth of the expiration time, between a second and Kafka's hour. A check visits every id, but the sooner
+        ids expire, the fewer there are."""
+        return max(1_000, min(3_600_000, self.expiration_ms // 10))
 
 
 def _named(settings: type[LogSettings]) -> dict[str, Field[Any]]:

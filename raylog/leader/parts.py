@@ -196,6 +196,7 @@ class LeaderParts:
         self.coordinators.configure(broker_configs)
         self.maintenance.retention.configure(broker_configs)
         self._lags.configure(broker_configs)
+        self.maintenance.producers.configure(broker_configs)
 
     def stop(self, error: Exception) -> None:
         """Stop all components, so that nothing more is acknowledged, applied or flushed. Idempotent."""

@@ -1,11 +1,17 @@
 """Drops the state of idle producers: after ``producer.id.expiration.ms``, or earlier if the leader has too many."""
 
+from collections.abc import Mapping
+from typing import Final
+
 from raylog.leader.environment import Environment
 from raylog.leader.maintenance.stopped_work import StoppedWork, Work
 from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions
 from raylog.model.runtime.clock import yielding
 from raylog.model.settings.config_key import UNLIMITED
+from raylog.partition.config import config_of
 from raylog.partition.producer_limit import ProducerLimit
+
+_CHECK_INTERVAL_S_MAX: Final = 60
 
 
 class IdleProducers:
@@ -16,6 +22,13 @@ class IdleProducers:
         self._limit = ProducerLimit(environment.limits.leader.producers_max)
         self._to_count = partitions.work_list(lambda hosted: self._limit.remove(hosted.core))
         self._to_expire = partitions.work_list()
+        self.check_interval_s = _CHECK_INTERVAL_S_MAX
+        """How often ``expire`` should run: after a tenth of the expiration time, between a second and a minute."""
+
+    def configure(self, broker_configs: Mapping[str, str]) -> None:
+        """Apply the cluster's broker settings. Raises InvalidError if one is invalid."""
+        expiration_s = config_of({}, broker_configs).producer_id_expiration_ms // 1000
+        self.check_interval_s = max(1, min(_CHECK_INTERVAL_S_MAX, expiration_s // 10))
 
     async def evict(self) -> None:
         """Enforce ``leader.producers_max``. A new producer counts once its first batch is durable."""

@@ -19,9 +19,7 @@ from raylog.leader.write.write_path import WritePath
 from raylog.model.controller_calls import ControllerClient
 from raylog.model.ids import LogEpoch
 
-_ROUND_SECONDS = 1.0
-_EXPIRY_ROUNDS = 60
-"""Producer expiry runs once in this many rounds."""
+_ROUND_SECONDS = 1
 
 
 class Maintenance:
@@ -92,7 +90,7 @@ class Maintenance:
             self._coordinators.retry()
             self._checkpoints.check_due()
             await self._loads.sample()
-            if round_number % _EXPIRY_ROUNDS == 0:
+            if round_number * _ROUND_SECONDS % self.producers.check_interval_s == 0:
                 await self.producers.expire()
             await self.producers.evict()
             round_number += 1

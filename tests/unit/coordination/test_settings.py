@@ -31,7 +31,7 @@ def test_what_is_no_number_is_refused_in_one_sentence(text: str) -> None:
         GroupSettings.from_broker_configs({"group.max.size": text})
 
 
-@pytest.mark.parametrize(("expiration_s", "interval_s"), [(1, 60), (600, 600), (604_800, 3600)])
+@pytest.mark.parametrize(("expiration_s", "interval_s"), [(1, 1), (600, 60), (604_800, 3600)])
 def test_transactional_ids_are_checked_about_as_soon_as_they_can_expire(expiration_s: int, interval_s: int) -> None:
     settings = TransactionSettings.from_broker_configs({"transactional.id.expiration.ms": str(1000 * expiration_s)})
     assert settings.expiration_check_interval_ms == 1000 * interval_s

@@ -85,3 +85,9 @@ async def test_a_checkpoint_with_reused_encodings_restores_every_partition(clust
     await cluster.crash()
     await cluster.start()
     assert {hosted.partition: hosted.core.snapshot() for hosted in cluster.parts.partitions} == before
+
+
+@pytest.mark.parametrize(("expiration_s", "interval_s"), [(1, 1), (100, 10), (86_400, 60)])
+async def test_producers_are_checked_about_as_soon_as_they_can_expire(cluster, write, expiration_s, interval_s):
+    cluster.parts.configure({"producer.id.expiration.ms": str(1000 * expiration_s)})
+    assert cluster.parts.maintenance.producers.check_interval_s == interval_s
