@@ -111,9 +111,13 @@ class SaslAuthenticator:
         self.session: Session | None = None
         """The session, or None until authentication has succeeded."""
 
+    @property
+    def has_begun(self) -> bool:
+        return bool(self._mechanism)
+
     def begin(self, mechanism: str, *, has_raw_tokens: bool = False) -> bool:
         """Start the exchange. Return False if the mechanism is not enabled or an exchange has already started."""
-        if mechanism not in self.mechanisms or self._mechanism:
+        if mechanism not in self.mechanisms or self.has_begun:
             return False
         self._mechanism = mechanism
         self._exchange = self._exchanges[mechanism]()

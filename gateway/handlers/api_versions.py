@@ -11,6 +11,7 @@
   transaction (KIP-890). ``metadata.version`` is Kafka 4.4's, which tells tools what the cluster supports.
 - APIs and versions that earlier leaders lack are hidden until the upgrade is finished
   (``raylog.protocol.internal.versions``).
+- As in Kafka, a request in the middle of a SASL exchange gets ILLEGAL_SASL_STATE, and ends the connection.
 - A client that has reached a different cluster or broker than it expects gets REBOOTSTRAP_REQUIRED. Brokers that share
   an address count as the same broker, and on a load-balanced listener every gateway represents its single broker.
 """
@@ -62,6 +63,9 @@ def _unsupported(context: RequestContext) -> ApiVersionsResponse:
 
 @handles(ApiVersionsRequest, 0, 5, unsupported=_unsupported)
 def api_versions(context: RequestContext, request: ApiVersionsRequest) -> ApiVersionsResponse | Buffer:
+    if context.client.login is not None and context.client.login.has_begun:
+        context.client.authentication_failed("The client sent ApiVersions between its SASL handshake and its tokens.")
+        return _response(ErrorCode.illegal_sasl_state, ())
     version = context.client.api_versions_version = context.head.api_version
     if version >= _FIRST_VERSION_WITH_CLIENT_NAME:
         software = (request.client_software_name, request.client_software_version)

@@ -136,6 +136,15 @@ async def test_a_failed_login_is_answered_and_then_closed(make_world):
     assert await client.is_closed()
 
 
+async def test_api_versions_during_the_exchange_gets_an_error_and_ends_the_connection(make_world):
+    client = await (await make_world(security=ListenerSecurity(sasl=True))).client()
+    versions = ApiVersionsRequest(client_software_name="test", client_software_version="1")
+    assert (await client.ask(versions)).error_code is ErrorCode.none
+    await client.ask(SaslHandshakeRequest(mechanism=SCRAM))
+    assert (await client.ask(versions)).error_code is ErrorCode.illegal_sasl_state
+    assert await client.is_closed()
+
+
 async def test_a_long_request_before_a_login_is_refused(make_world):
     world = await make_world(security=ListenerSecurity(sasl=True))
     client = await world.client()
