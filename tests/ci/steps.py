@@ -33,7 +33,14 @@ _SPARE_SEEDS = 50
 _LONG_SHARES = 10
 _SMOKE_TESTS = ("tests/cluster/test_serve.py", "tests/wire/test_confluent.py", "tests/unit/model")
 """For the versions of Python between the oldest and the newest."""
-_FREQUENT = ("test-long/", "test-compiled", "test-containers", "test-package/wheel", "test-hosts/one-fault")
+_FREQUENT = (
+    "test-long/",
+    "test-compiled",
+    "test-containers",
+    "test-package/wheel",
+    "test-hosts/one-fault",
+    "test-kafka",
+)
 """Every second rotating step is one of these."""
 _SHORT_TESTS = ("test", "test-conda")
 """``.ci/run`` always takes one of these, so the other does not rotate."""
@@ -92,6 +99,7 @@ _SECONDS = {
     "test-hosts/one-fault": 160,
     "test-hosts/long-cut": 480,
     "test-emulators": 60,
+    "test-kafka": 330,
     "test-mirror": 280,
     "test-nfs": 180,
     "test-released": 120,
@@ -247,6 +255,8 @@ def _cluster_steps() -> Iterator[Step]:
 def _client_steps() -> Iterator[Step]:
     seeds = ("--first=1", "--seeds=12")
     yield Step(name="differential/fixed", lane=Lane.CLUSTERS, arguments=seeds, tools=("java", "mvn"), is_pytest=False)
+    tools = (*_LANGUAGE_TOOLS["java"], "unshare")
+    yield Step(name="test-kafka/share", lane=Lane.ALONE, arguments=(f"--turn={SEED}",), tools=tools, is_pytest=False)
     yield Step(name="test-emulators", lane=Lane.CLUSTERS, tools=("go", "npm"))
     yield Step(name="test-console", lane=Lane.CLUSTERS, tools=("chromium",))
     for step in _step_per_file("interop", "tests/interop"):

@@ -4,6 +4,7 @@ docs/compatibility.md describes the method. ``java/`` is the adapter inside the 
 """
 
 import argparse
+import math
 import os
 import re
 import shutil
@@ -12,6 +13,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 
 from tests.kafka_suite import build, report
@@ -20,6 +22,7 @@ from tests.kafka_suite.lists import (
     REASONS_FILE,
     SuiteClass,
     class_of,
+    format_classes,
     module_of,
     parse_classes,
     parse_reasons,
@@ -32,6 +35,7 @@ from tests.kafka_suite.worker import ISOLATED
 
 _JOBS_PER_CPU = 3
 """Most tests wait for most of their time."""
+_TURNS = 12
 _OBJECT_WAL_MODULES = ("clients", "Streams")
 
 
@@ -52,7 +56,7 @@ def main(arguments: Sequence[str]) -> int:
         return 130
     print(report.summary(verdict), flush=True)
     if options.write and not verdict.problems:
-        report.PAGE.write_text(report.with_table(report.PAGE.read_text("utf-8"), folder.plan().wal, verdict), "utf-8")
+        _write(folder, classes, verdict)
     return int(bool(verdict.problems))
 
 
@@ -62,6 +66,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--only", metavar="REGEX", help="run the methods whose names match, as in 'clients.*testSeek'")
     add("--tests", type=Path, metavar="FILE", help="run the tests and classes that the file names, one on each line")
     add("--share", type=_share, metavar="K/N", help="run one of N shares of similar duration")
+    add("--turn", type=int, help=f"run the one of {_TURNS} shares that this number picks")
     add("--resume", type=Path, metavar="FOLDER", help="continue an interrupted run")
     add("--judge", type=Path, metavar="FOLDER", help="only compare an earlier run's results with the lists")
     add = parser.add_argument
@@ -76,7 +81,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--on-kafka", action="store_true", help="the control: use Kafka's own brokers, on which every test must pass")
     add("--keep-going", action="store_true", help="log a failed comparison as MISMATCH, and continue the test")
     add("--no-retry", action="store_true", help="do not give a failed test a second attempt")
-    add("--write", action="store_true", help="write the counts of a complete, successful run to docs/compatibility.md")
+    add("--write", action="store_true", help="after a complete, successful run, update the manual and the durations")
     return parser
 
 
@@ -118,14 +123,16 @@ def _for_wal(classes: Sequence[SuiteClass], wal: str) -> list[SuiteClass]:
 
 def _plan(options: argparse.Namespace, classes: Sequence[SuiteClass]) -> Plan:
     wal = "object" if options.object_wal else "file"
+    eligible = _for_wal(classes, wal)
+    share = options.share if options.turn is None else (options.turn % _TURNS + 1, _TURNS)
     if options.only is not None:
-        pattern = re.compile(options.only)
-        methods = build.test_methods([each.java_name for each in classes])
-        names = matching(methods, filter(pattern.search, methods))
-    elif options.tests:
-        names = options.tests.read_text().split()
+        methods = build.method_names(classes)
+        names = matching(methods, filter(re.compile(options.only).search, methods))
+    elif share:
+        methods = build.method_names(classes)
+        names = matching(methods, share_of(eligible, methods, *share))
     else:
-        names = [each.name for each in share_of(_for_wal(classes, wal), *(options.share or (1, 1)))]
+        names = options.tests.read_text().split() if options.tests else [each.name for each in eligible]
     if not names:
         raise LookupError("No test is selected: classes.txt lists the classes.")
     return Plan(selection=select(names, classes), wal=wal, on_kafka=options.on_kafka, keeps_going=options.keep_going)
@@ -156,6 +163,17 @@ def _judge(folder: RunFolder, classes: Sequence[SuiteClass]) -> Verdict:
     plan = folder.plan()
     reasons = {} if plan.on_kafka else parse_reasons(REASONS_FILE.read_text(), plan.wal)
     return judge(plan, folder.results(), classes, reasons)
+
+
+def _write(folder: RunFolder, classes: Sequence[SuiteClass], verdict: Verdict) -> None:
+    wal = folder.plan().wal
+    report.PAGE.write_text(report.with_table(report.PAGE.read_text("utf-8"), wal, verdict), "utf-8")
+    if wal == "file":
+        # A later result of a class is that of a retry.
+        seconds = {each.name: each.seconds for each in reversed(folder.results()) if each.status is Status.FINISHED}
+        CLASSES_FILE.write_text(
+            format_classes(replace(each, expected_s=math.ceil(seconds[each.name])) for each in classes)
+        )
 
 
 if __name__ == "__main__":

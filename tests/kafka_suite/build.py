@@ -8,14 +8,19 @@ from pathlib import Path
 
 from tests.ci.tree import ROOT
 from tests.interop.builds import build_once
-from tests.kafka_suite.lists import CLASSES_FILE
+from tests.kafka_suite.lists import CLASSES_FILE, SuiteClass
 
 CACHE = ROOT / ".cache" / "kafka-suite"
 _JAVA = Path(__file__).parent / "java"
 _POM = _JAVA / "pom.xml"
 _JARS, _ADAPTER, _PATCHED, _INDEX = (CACHE / name for name in ("jars", "adapter", "patched", "index"))
-JAVA = ("java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-noverify")
-"""Verification would load the Kerberos libraries, to which the SASL tests refer without using them."""
+JAVA = (
+    *("java", "-XX:+UseSerialGC", "-XX:+UnlockDiagnosticVMOptions"),
+    # The optimising compiler costs more CPU time than it saves, except in the cryptography of the tests with TLS.
+    f"-XX:CompilerDirectivesFile={_JAVA / 'compiler.json'}",
+    # Verification would load the Kerberos libraries, to which the SASL tests refer without using them.
+    "-XX:-BytecodeVerificationRemote",
+)
 
 
 def classpath(*, on_kafka: bool) -> str:
@@ -31,10 +36,10 @@ def classpath(*, on_kafka: bool) -> str:
     return plain if on_kafka else f"{_PATCHED}{os.pathsep}{plain}"
 
 
-def test_methods(classes: Sequence[str]) -> list[str]:
+def method_names(classes: Sequence[SuiteClass]) -> list[str]:
     """Return the names of the test methods in the listed classes."""
     file = _INDEX / "methods.txt"
-    command = (*JAVA, "-cp", classpath(on_kafka=True), "Index", str(file), *classes)
+    command = (*JAVA, "-cp", classpath(on_kafka=True), "Index", str(file), *(each.java_name for each in classes))
     with _locked():
         build_once(_INDEX, [_POM, CLASSES_FILE], *command)
     return file.read_text().split()

@@ -13,7 +13,7 @@ import sys
 import tempfile
 import traceback
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -27,6 +27,9 @@ from raylog.model.ids import broker_named
 from raylog.model.settings import broker_config
 from tests.kafka_suite.nodes import NodeCluster
 from tests.kafka_suite.settings import NotApplicableError, Settings, settings_for
+
+_FREE_REQUESTS = {"raylog.price.writes.1000": "0", "raylog.price.reads.1000": "0"}
+"""At these prices, even the smallest batch reaches a leader in another zone through the bucket."""
 
 
 class Host:
@@ -43,13 +46,17 @@ class Host:
     def handle(self, cluster: str, action: str, arguments: Mapping[str, Any]) -> object:
         """Perform ``configure``, ``stop`` or a method of ``Nodes``."""
         if action == "configure":
-            return self._configure(cluster, arguments["first_node"], settings_for(arguments["test"]))
+            return self._configure(
+                cluster, settings_for(arguments["test"]), arguments["first_node"], arguments["brokers"]
+            )
         if action == "stop":
             return self._stop(self._clusters.pop(cluster))
         running = self._clusters[cluster]
         return running.run(getattr(running.nodes, action)(**arguments))
 
-    def _configure(self, name: str, first_node: Mapping[str, object], settings: Settings) -> None:
+    def _configure(
+        self, name: str, settings: Settings, first_node: Mapping[str, object], brokers: Sequence[int]
+    ) -> None:
         """Start a cluster's controller, or restart it with new settings."""
         for rejection in settings.dropped:
             logging.warning("The adapter drops a setting: %s", rejection)
@@ -57,7 +64,8 @@ class Host:
         is_new = name not in self._clusters
         cluster = self._clusters[name] = self._new_cluster(settings) if is_new else self._clusters[name]
         # This also removes the test fixture's faster defaults.
-        cluster.broker_configs, cluster.first_node = settings.broker, first_node
+        cluster.broker_configs = settings.broker | (_FREE_REQUESTS if cluster.has_zones else {})
+        cluster.first_node, cluster.brokers = first_node, brokers
         if is_new:
             cluster.start()
             for change in settings.credentials:
@@ -68,7 +76,9 @@ class Host:
 
     def _new_cluster(self, settings: Settings) -> NodeCluster:
         folder = Path(tempfile.mkdtemp(prefix="raylog-"))
-        url = {"file": f"file://{folder}/wal?capacity=1GiB&segment=16MiB", "object": "object:"}[self._wal]
+        url = {"file": f"file://{folder}/wal?capacity=1GiB&segment=16MiB", "object": "object:?interval_ms=20"}[
+            self._wal
+        ]
         return NodeCluster(
             folder,
             wal={self._wal: url},
@@ -92,6 +102,8 @@ class Host:
 
 
 def main(wal: str) -> None:
+    # Linux shares the CPUs between sessions. In the JVM's session, a test's 80 threads would starve the brokers.
+    os.setsid()
     logging.basicConfig(level=logging.WARNING, format="%(asctime)s RAYLOG %(levelname)s %(message)s")
     host = Host(wal)
     host.patch_raylog()

@@ -5,7 +5,7 @@ A test's name is its class without ``org.apache.kafka.``, a dot and its method. 
 """
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from enum import Enum
 from pathlib import Path
@@ -59,6 +59,11 @@ def parse_classes(text: str) -> list[SuiteClass]:
     rows = map(str.split, _lines(text))
     classes = (SuiteClass(java_name=name, tests=int(tests), expected_s=int(seconds)) for name, tests, seconds in rows)
     return sorted(classes, key=lambda each: -each.expected_s)
+
+
+def format_classes(classes: Iterable[SuiteClass]) -> str:
+    header = "# Each class that runs, the number of its tests that use a broker, and its approximate seconds.\n"
+    return header + "".join(sorted(f"{each.java_name} {each.tests} {max(each.expected_s, 1)}\n" for each in classes))
 
 
 def parse_reasons(text: str, wal: str) -> dict[str, Reason]:

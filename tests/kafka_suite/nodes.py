@@ -3,7 +3,7 @@
 import asyncio
 import uuid
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from unittest.mock import patch
 
@@ -23,6 +23,7 @@ _LEADER_RESTART_S = 0.5
 _RECONNECT_S = 1.5
 """A restarted Kafka broker listens for a while before it reports that it is ready. Tests rely on their clients
 reconnecting meanwhile."""
+_ZONES = ("a", "b", "c")
 _free_ports = deque(range(FIRST_PORT, FIRST_PORT + 1000, 10))
 """The first port of each node's listeners. The port that has been free for longest is used next."""
 
@@ -46,8 +47,7 @@ class Nodes(Supervisor):
             await asyncio.sleep(_LEADER_RESTART_S)
         else:
             self._ports[broker] = _free_ports.popleft()
-        self._options.zones[broker] = rack
-        self._join(broker, rack)
+        self._options.zones[broker] = self._join(broker, rack).zone
         await self._announce_nodes()
         gateway = self._gateways[broker] = self._make_gateway(broker, self._ports[broker])
         with patch.object(MetadataState, "next_broker_id", lambda _: broker):
@@ -87,12 +87,17 @@ class Nodes(Supervisor):
     async def _make_controller(self) -> Controller:
         """The controller must know a node from the start, or it would place leaders without regard to nodes."""
         self._join(**self._options.first_node)
+        if self._options.has_zones:
+            brokers = self._options.brokers
+            for offset in range(len(_ZONES) - len(brokers)):
+                self._join(max(brokers) + 1 + offset, None)
         with patch.object(_supervisor, "Controller", partial(Controller, nodes=list(self._nodes.values()))):
             return await super()._make_controller()
 
-    def _join(self, broker: int, rack: str | None) -> None:
-        mounts = {self._options.default_wal: ""}
-        self._nodes.setdefault(broker, Node(name=f"node-{broker}", zone=rack, mounts=mounts, start_id=uuid.uuid4().hex))
+    def _join(self, broker: int, rack: str | None) -> Node:
+        zone = rack or (_ZONES[broker % len(_ZONES)] if self._options.has_zones else None)
+        node = Node(name=f"node-{broker}", zone=zone, mounts={self._options.default_wal: ""}, start_id=uuid.uuid4().hex)
+        return self._nodes.setdefault(broker, node)
 
     async def _announce_nodes(self) -> None:
         """Tell the controller which nodes are alive, and restart the leaders of the others."""
@@ -107,6 +112,13 @@ class NodeCluster(EmbeddedCluster):
     _supervisor_class = Nodes
     first_node: Mapping[str, object]
     """The arguments of the first call of ``add_node``."""
+    brokers: Sequence[int]
+    """The ids of the brokers that the test has created so far."""
+
+    @property
+    def has_zones(self) -> bool:
+        """If so, a zone without a broker gets a node without a gateway, whose leader is reached across zones."""
+        return self.default_wal == "object"
 
     @property
     def nodes(self) -> Nodes:

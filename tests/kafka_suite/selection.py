@@ -1,16 +1,28 @@
 """Chooses the tests of a run."""
 
+import math
 from collections.abc import Iterable, Sequence
 
 from tests.kafka_suite.lists import SuiteClass, class_of
 
+_PIECE_S_MAX = 150
+"""A class that takes longer is divided between shares."""
 
-def share_of(classes: Sequence[SuiteClass], number: int, shares: int) -> list[SuiteClass]:
-    """Divide the classes into shares of similar duration, and return one. The first has the number 1."""
-    parts: list[list[SuiteClass]] = [[] for _ in range(shares)]
-    for each in sorted(classes, key=lambda each: -each.expected_s):
-        min(parts, key=lambda part: sum(member.expected_s for member in part)).append(each)
-    return parts[number - 1]
+
+def share_of(classes: Sequence[SuiteClass], methods: Sequence[str], number: int, shares: int) -> list[str]:
+    """Divide the classes' methods into shares of similar duration, and return one. The first has the number 1."""
+    pieces: list[tuple[float, list[str]]] = []
+    for each in classes:
+        own = [method for method in methods if class_of(method) == each.name]
+        count = min(math.ceil(each.expected_s / _PIECE_S_MAX), len(own))
+        pieces += [(each.expected_s / count, own[first::count]) for first in range(count)]
+    totals_s, chosen = [0.0] * shares, []
+    for seconds, piece in sorted(pieces, reverse=True):
+        shortest = totals_s.index(min(totals_s))
+        totals_s[shortest] += seconds
+        if shortest == number - 1:
+            chosen += piece
+    return chosen
 
 
 def select(names: Iterable[str], classes: Sequence[SuiteClass]) -> dict[str, list[str] | None]:

@@ -15,6 +15,20 @@ FIRST_PORT = 22000
 """In the worker's own network."""
 _ADAPTER_LISTENER, _ADAPTER_USER = "ADAPTER", "adapter"
 
+_SERVER_RULES = "RULE:^O=A server,.*/server/,RULE:^O=A .*,CN=super-user$/server/"
+_PLUGIN_EQUIVALENTS = {
+    "kafka.api.SslEndToEndAuthorizationTest$TestPrincipalBuilder": {
+        "ssl.principal.mapping.rules": f"{_SERVER_RULES},DEFAULT"
+    },
+    "kafka.api.SslAdminIntegrationTest$TestPrincipalBuilder": {
+        "ssl.principal.mapping.rules": f"{_SERVER_RULES},RULE:^O=A .*,CN=client$/client/,RULE:.*/ANONYMOUS/"
+    },
+    "kafka.api.SslAdminIntegrationTest$TestableStandardAuthorizer": {
+        AUTHORIZER: "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+    },
+}
+"""The settings with which an operator would replace some of the tests' plugins."""
+
 
 class NotApplicableError(Exception):
     """The test needs something that only Kafka's own broker has."""
@@ -33,7 +47,7 @@ class Settings:
 
 def settings_for(test: Mapping[str, Any]) -> Settings:
     """Translate a ``ClusterSettings`` of the Java adapter. Raises NotApplicableError."""
-    translation = translate(_with_listeners(test["properties"], test["protocols"]))
+    translation = translate(_with_listeners(_without_plugins(test["properties"]), test["protocols"]))
     for rejection in translation.rejections:
         if "Java code" in rejection:
             raise NotApplicableError(f"broker plugin: {rejection.split()[0]}")
@@ -51,6 +65,13 @@ def settings_for(test: Mapping[str, Any]) -> Settings:
         credentials=[*passwords, *([_scram(each)] for each in test["credentials"])],
         dropped=translation.rejections,
     )
+
+
+def _without_plugins(properties: Mapping[str, str]) -> dict[str, str]:
+    settings: dict[str, str] = {}
+    for name, value in properties.items():
+        settings |= _PLUGIN_EQUIVALENTS.get(value, {name: value})
+    return settings
 
 
 def _with_listeners(properties: Mapping[str, str], protocols: Mapping[str, str]) -> dict[str, str]:

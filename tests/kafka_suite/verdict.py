@@ -42,6 +42,9 @@ def judge(
         if each.name in plan.selection:
             _judge_class(verdict, each, attempts[each.name])
             verdict.problems += _absences(each, plan, verdict.outcomes, reasons)
+    for tests in filter(None, plan.selection.values()):
+        methods = (test.removesuffix("#*") for test in tests if test.endswith("#*"))
+        verdict.problems += (f"{method} did not run." for method in methods if method not in attempts)
     if not verdict.outcomes:
         verdict.problems.append("No test has used a broker.")
     return verdict

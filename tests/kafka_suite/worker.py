@@ -7,7 +7,6 @@ import json
 import os
 import select
 import shutil
-import signal
 import subprocess
 import sys
 import tempfile
@@ -59,7 +58,7 @@ class Worker:
         self._process = subprocess.Popen(
             [*ISOLATED, *JAVA, *options, "-cp", classpath, "Runner", f"/dev/fd/{writer}"],
             cwd=self._folder,
-            env=os.environ | {"TMPDIR": str(self._folder), "PYTHONPATH": str(ROOT)},
+            env=os.environ | {"TMPDIR": str(self._folder), "PYTHONPATH": str(ROOT), "PYTHONDONTWRITEBYTECODE": ""},
             bufsize=0,
             stdin=subprocess.PIPE,
             stdout=self._output,
@@ -95,9 +94,8 @@ class Worker:
         self._output.truncate(0)
 
     def kill(self) -> None:
-        """Kill the JVM and Raylog. Any thread may call this."""
-        with suppress(ProcessLookupError):
-            os.killpg(self._process.pid, signal.SIGKILL)
+        """Kill the JVM, after which Raylog's process exits. Any thread may call this."""
+        self._process.kill()
 
     def close(self) -> None:
         self.kill()

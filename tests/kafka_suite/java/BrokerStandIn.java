@@ -26,6 +26,7 @@ import org.apache.kafka.metadata.BrokerState;
 import org.apache.kafka.metadata.KRaftMetadataCache;
 import org.apache.kafka.server.BrokerLifecycleManager;
 import org.apache.kafka.storage.internals.log.LogConfig;
+import org.apache.kafka.storage.internals.log.ProducerStateManagerConfig;
 import org.apache.kafka.storage.internals.log.UnifiedLog;
 import scala.Option;
 import scala.collection.immutable.Nil$;
@@ -92,6 +93,8 @@ final class BrokerStandIn implements Answers {
             case "groupMetadataTopicConfigs" -> new Properties();
             case "replicaManager" -> Stubs.of(ReplicaManager.class, this);
             case "logManager" -> Stubs.of(LogManager.class, this);
+            case "producerStateManagerConfig" -> Stubs.of(ProducerStateManagerConfig.class, this);
+            case "producerIdExpirationMs" -> Integer.valueOf(setting("producer.id.expiration.ms"));
             case "liveLogDirs" -> Nil$.MODULE$;
             case "getLog", "localLog" -> log((TopicPartition) args[0]);
             case "onlinePartition" -> log((TopicPartition) args[0])
@@ -109,6 +112,10 @@ final class BrokerStandIn implements Answers {
             return BrokerState.RUNNING;
         }
         return ports == null ? BrokerState.NOT_RUNNING : BrokerState.SHUTTING_DOWN;
+    }
+
+    private String setting(String name) throws IOException {
+        return wire().settings(ConfigResource.Type.BROKER, String.valueOf(id())).getProperty(name);
     }
 
     private Optional<GroupConfig> groupConfig(String group) throws IOException {

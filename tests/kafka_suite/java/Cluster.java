@@ -1,5 +1,6 @@
 import java.io.IOException;
 import java.util.Map;
+import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ConcurrentSkipListMap;
 import kafka.server.KafkaConfig;
@@ -17,6 +18,7 @@ public final class Cluster {
 
     private final String id;
     private final Map<Integer, BrokerStandIn> running = new ConcurrentSkipListMap<>();
+    private final Set<Integer> brokerIds = ConcurrentHashMap.newKeySet();
     private KafkaConfig controllerConfig;
     private BootstrapMetadata bootstrap;
     private boolean isStarted;
@@ -28,7 +30,9 @@ public final class Cluster {
 
     /** Replaces the constructor of BrokerServer. */
     public static Answers newBroker(SharedServer shared) {
-        return new BrokerStandIn(of(shared), shared);
+        Cluster cluster = of(shared);
+        cluster.brokerIds.add(shared.brokerConfig().nodeId());
+        return new BrokerStandIn(cluster, shared);
     }
 
     /** Replaces the constructor of ControllerServer. */
@@ -73,7 +77,7 @@ public final class Cluster {
         Node node = new Node(broker.id(), broker.config.getString("broker.rack"));
         if (running.isEmpty() && broker.ports == null) {
             ClusterSettings settings = ClusterSettings.of(controllerConfig, broker.config, bootstrap);
-            Host.ask(id, "configure", Map.of("first_node", node, "test", settings));
+            Host.ask(id, "configure", Map.of("first_node", node, "brokers", brokerIds, "test", settings));
             isStarted = true;
         }
         broker.ports = Host.ask(id, "add_node", node);

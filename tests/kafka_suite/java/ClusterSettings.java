@@ -14,6 +14,7 @@ import kafka.server.KafkaConfig;
 import org.apache.kafka.clients.admin.ScramMechanism;
 import org.apache.kafka.common.config.types.Password;
 import org.apache.kafka.common.metadata.UserScramCredentialRecord;
+import org.apache.kafka.common.network.ListenerName;
 import org.apache.kafka.common.security.auth.KafkaPrincipal;
 import org.apache.kafka.common.security.auth.KafkaPrincipalBuilder;
 import org.apache.kafka.common.security.auth.PlaintextAuthenticationContext;
@@ -57,10 +58,7 @@ record ClusterSettings(
         Map<String, String> protocols = new LinkedHashMap<>();
         broker.dataPlaneListeners()
                 .foreach(listener -> protocols.put(listener.listener(), listener.securityProtocol().name));
-        Map<String, String> users = Map.of();
-        if (properties.containsKey(PRINCIPAL_BUILDER) && Set.of("PLAINTEXT").containsAll(protocols.values())) {
-            users = listenerUsers(properties.remove(PRINCIPAL_BUILDER), protocols.keySet());
-        }
+        Map<String, String> users = replacePrincipalBuilders(properties, protocols);
         return new ClusterSettings(properties, protocols, users, jaasPasswords(), scramCredentials(bootstrap));
     }
 
@@ -74,20 +72,32 @@ record ClusterSettings(
         return value instanceof Class<?> type ? type.getName() : String.valueOf(value);
     }
 
-    /** Without authentication, a principal builder can tell clients apart only by their listener. */
-    private static Map<String, String> listenerUsers(String builderClass, Set<String> listeners) throws Exception {
-        var builder = (KafkaPrincipalBuilder)
-                Class.forName(builderClass).getConstructor().newInstance();
+    /** Removes the principal builders if no listener authenticates, and returns the user that each listener gets. */
+    private static Map<String, String> replacePrincipalBuilders(
+            Map<String, String> properties, Map<String, String> protocols) throws Exception {
         Map<String, String> users = new HashMap<>();
-        for (String listener : listeners) {
-            KafkaPrincipal principal =
-                    builder.build(new PlaintextAuthenticationContext(InetAddress.getLoopbackAddress(), listener));
-            if (!principal.getPrincipalType().equals(KafkaPrincipal.USER_TYPE)) {
-                throw new NotApplicable("broker plugin: " + PRINCIPAL_BUILDER);
+        if (!Set.of("PLAINTEXT").containsAll(protocols.values())) {
+            return users;
+        }
+        String common = properties.remove(PRINCIPAL_BUILDER);
+        for (String listener : protocols.keySet()) {
+            String own = properties.remove(new ListenerName(listener).configPrefix() + PRINCIPAL_BUILDER);
+            if (own != null || common != null) {
+                users.put(listener, userOf(listener, own != null ? own : common));
             }
-            users.put(listener, principal.getName());
         }
         return users;
+    }
+
+    private static String userOf(String listener, String builderClass) throws Exception {
+        var builder = (KafkaPrincipalBuilder)
+                Class.forName(builderClass).getConstructor().newInstance();
+        KafkaPrincipal principal =
+                builder.build(new PlaintextAuthenticationContext(InetAddress.getLoopbackAddress(), listener));
+        if (!principal.getPrincipalType().equals(KafkaPrincipal.USER_TYPE)) {
+            throw new NotApplicable("broker plugin: " + PRINCIPAL_BUILDER);
+        }
+        return principal.getName();
     }
 
     private static Map<String, String> jaasPasswords() {

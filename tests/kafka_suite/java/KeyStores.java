@@ -1,42 +1,57 @@
-import java.io.File;
 import java.nio.file.Files;
 import java.security.KeyStore;
 import java.util.Base64;
 import java.util.Collections;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+import org.apache.kafka.common.config.ConfigDef;
+import org.apache.kafka.common.security.ssl.DefaultSslEngineFactory;
 
-/** Converts a broker's Java key stores to PEM files, as an operator does for Raylog. */
+/** Converts a broker's key stores and inline keys to PEM files without a password, as an operator does for Raylog. */
 final class KeyStores {
-    private static final String LOCATION = ".location";
+    /** A listener's prefix, if any, and the setting. */
+    private static final Pattern STORE_SETTING = Pattern.compile("(.*)(ssl\\.(?:key|keystore|truststore)\\..+)");
 
-    /** Changes the settings of every store, including those of a single listener. */
     static void convertToPem(Map<String, String> properties) throws Exception {
+        Map<String, Map<String, String>> byPrefix = new HashMap<>();
         for (String name : List.copyOf(properties.keySet())) {
-            if (name.endsWith("ssl.keystore" + LOCATION) || name.endsWith("ssl.truststore" + LOCATION)) {
-                convert(properties, name.substring(0, name.length() - LOCATION.length()));
+            Matcher parts = STORE_SETTING.matcher(name);
+            if (parts.matches()) {
+                byPrefix.computeIfAbsent(parts.group(1), unused -> new HashMap<>())
+                        .put(parts.group(2), properties.remove(name));
+            }
+        }
+        for (var entry : byPrefix.entrySet()) {
+            try (var stores = new DefaultSslEngineFactory()) {
+                stores.configure(new ConfigDef().withClientSslSupport().parse(entry.getValue()));
+                String password = entry.getValue().getOrDefault("ssl.key.password", "");
+                write(stores.keystore(), password, properties, entry.getKey() + "ssl.keystore");
+                write(stores.truststore(), password, properties, entry.getKey() + "ssl.truststore");
             }
         }
     }
 
-    private static void convert(Map<String, String> properties, String store) throws Exception {
-        char[] password = properties.remove(store + ".password").toCharArray();
-        KeyStore entries = KeyStore.getInstance(new File(properties.get(store + LOCATION)), password);
+    private static void write(KeyStore store, String password, Map<String, String> properties, String setting)
+            throws Exception {
+        if (store == null) {
+            return;
+        }
         StringBuilder pem = new StringBuilder();
-        for (String alias : Collections.list(entries.aliases())) {
-            if (entries.isKeyEntry(alias)) {
-                char[] keyPassword = properties
-                        .remove(store.replace("keystore", "key.password"))
-                        .toCharArray();
-                pem.append(
-                        block("PRIVATE KEY", entries.getKey(alias, keyPassword).getEncoded()));
+        for (String alias : Collections.list(store.aliases())) {
+            if (store.isKeyEntry(alias)) {
+                pem.append(block(
+                        "PRIVATE KEY",
+                        store.getKey(alias, password.toCharArray()).getEncoded()));
             }
-            pem.append(block("CERTIFICATE", entries.getCertificate(alias).getEncoded()));
+            pem.append(block("CERTIFICATE", store.getCertificate(alias).getEncoded()));
         }
         properties.put(
-                store + LOCATION,
+                setting + ".location",
                 Files.writeString(Files.createTempFile("store", ".pem"), pem).toString());
-        properties.put(store + ".type", "PEM");
+        properties.put(setting + ".type", "PEM");
     }
 
     private static String block(String label, byte[] bytes) {

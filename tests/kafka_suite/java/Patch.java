@@ -19,7 +19,8 @@ public final class Patch {
                 withoutHelpers(
                         "org.apache.kafka.clients.consumer.ShareConsumerTest",
                         "verifyShareGroupStateTopicRecordsProduced",
-                        "verifyYammerMetricCount"));
+                        "verifyYammerMetricCount"),
+                withoutHelpers("kafka.api.EndToEndAuthorizationTest", "confirmReauthenticationMetrics"));
         for (CtClass type : changed) {
             type.writeFile(args[0]);
         }

@@ -24,7 +24,8 @@ ADVERTISED = {
 
 
 def test_the_page_is_what_the_handlers_say() -> None:
-    assert DOCUMENT.read_text(encoding="utf-8") == document(served_apis()), "Run python -m gateway.compatibility."
+    page = DOCUMENT.read_text(encoding="utf-8")
+    assert page == document(served_apis(), page), "Run python -m gateway.compatibility."
 
 
 def test_settings_that_are_explained_are_there() -> None:
