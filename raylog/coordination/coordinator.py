@@ -46,6 +46,7 @@ from raylog.coordination.streams import membership as streams_membership
 from raylog.coordination.streams import responses as streams_responses
 from raylog.coordination.streams import sessions as streams_sessions
 from raylog.coordination.streams.group import StreamsGroup
+from raylog.model.ids import ProducerId
 from raylog.protocol.kafka import share_groups, streams_groups
 from raylog.protocol.kafka.consumer_groups import ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest
 from raylog.protocol.kafka.groups import (
@@ -348,7 +349,7 @@ class GroupCoordinator:
         if self._live.fence.is_stale(event.marker):
             return self._reply(event.token, ErrorCode.transaction_coordinator_fenced)
         effects = self._append(self._live.fence.advance(event.marker, now_ms))
-        producer_id, groups_of = event.marker.producer_id, self._live.groups_of
+        producer_id, groups_of = ProducerId(event.marker.producer_id), self._live.groups_of
 
         def has_staged(group_id: str) -> bool:
             return group_id in self.offsets and producer_id in self.offsets[group_id].pending

@@ -19,7 +19,7 @@ CommitRequest = OffsetCommitRequest | TxnOffsetCommitRequest
 M = TypeVar("M")
 
 INITIAL_EPOCH: Final = 1
-"""The epoch of a new group's empty assignment, as in Kafka. The first member starts the next one."""
+"""The epoch of a new group's empty assignment, as in Kafka. The first subscribed topic starts the next one."""
 
 
 @dataclass(slots=True, eq=False)
@@ -185,7 +185,9 @@ class EpochGroup(Group, Generic[M]):
         if cluster is not None:
             topics = cluster.topics
             self.seen_topics, self.metadata_hash = topics.version, topics.fingerprint(self.subscribed())
-        self.epoch = max(self.epoch, INITIAL_EPOCH) + 1
+        if self.epoch == 0 and self.subscribed():
+            self.epoch = INITIAL_EPOCH
+        self.epoch += 1
 
     def have_topics_changed(self, topics: KnownTopics) -> bool:
         """Return whether a subscribed topic has been created, deleted or given more partitions since the group epoch

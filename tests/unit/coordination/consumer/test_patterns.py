@@ -30,6 +30,13 @@ def test_a_pattern_matches_whole_names_immediately(group: Any) -> None:
     assert topics(enter(group, regex="order")) == set()
 
 
+def test_a_new_group_stays_in_the_initial_epoch_until_its_pattern_matches(group: Any) -> None:
+    assert enter(group, regex="later").member_epoch == 1
+    group.see({"later": 1})
+    group.advance(10_000)
+    assert group.beat("a", 1).member_epoch == 2
+
+
 def test_topic_names_and_a_pattern_are_combined(group: Any) -> None:
     answer = group.enter("a", "paid", topic_regex="orders")
     assert topics(answer) == {topic_id("orders"), topic_id("paid")}
