@@ -1,10 +1,12 @@
-"""Guards of concurrent lookups by timestamp."""
+"""Guards of concurrent offset lookups."""
 
 import asyncio
 from collections.abc import Iterator
 from contextlib import suppress
 from unittest.mock import patch
 
+from raylog.gateway.clients.offset_order import OffsetOrder
+from raylog.gateway.fetch.sessions import FetchSessions
 from raylog.leader.read import offset_lookups
 from raylog.leader.read.offset_searcher import _ByteBudget
 from raylog.partition.list_offsets import NO_SUCH_RECORD
@@ -28,4 +30,16 @@ def a_cancelled_search_releases_its_memory() -> Iterator[None]:
                 release(self, reservation)
 
     with patch.object(_ByteBudget, "release", release_unless_cancelled):
+        yield
+
+
+@mutation(anomaly="the end of .* went back", directed="rising_ends")
+def a_lookup_waits_for_earlier_responses() -> Iterator[None]:
+    with patch.object(OffsetOrder, "_join_group", lambda *_: 0):
+        yield
+
+
+@mutation(anomaly="the end of .* went back", directed="rising_ends")
+def a_lookup_outdates_remembered_offsets() -> Iterator[None]:
+    with patch.object(FetchSessions, "outdate", lambda _: None):
         yield

@@ -9,7 +9,7 @@ from typing import Any
 from raylog.controller.controller import Controller
 from raylog.leader.leader import Leader
 from tests.harness.clocks import LoopClock
-from tests.sim import lookup_scenarios, operations, page_scenarios, share_members, streams_members
+from tests.sim import end_offsets, lookup_scenarios, operations, page_scenarios, share_members, streams_members
 from tests.sim.assignment_scenarios import ASSIGNMENTS_SHAPE, missed_assignments, outdated_idle_leader
 from tests.sim.availability import scenarios as availability
 from tests.sim.branch_scenarios import BRANCHED_SHAPE, FLUSHED_SHAPE, branched, branched_file_wals, sleeping_creator
@@ -428,6 +428,7 @@ SCENARIOS = {
     "slow_handovers": (page_scenarios.slow_handovers_shape, page_scenarios.slow_handovers),
     "quiet_partitions": (quiet_shape, quiet_partitions),
     "seeks": (lookup_scenarios.seeks_shape, lookup_scenarios.seeks),
+    "rising_ends": (end_offsets.ENDS_SHAPE, end_offsets.rising_ends),
     "short_tails": (SHORT_TAILS_SHAPE, short_tails),
     "outage": (OUTAGE_SHAPE, outage),
     "full_disk": (FULL_DISK_SHAPE, full_disk),

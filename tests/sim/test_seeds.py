@@ -74,6 +74,7 @@ HAPPENED = {
     "trimmed_while_sealing": {"sealed": 6},
     "slow_handovers": {"sealed": 20, "move": 6},
     "seeks": {"sought": 6, "unfinished-seek": 3},
+    "rising_ends": {"end-rose": 100, "kill": 4},
     "orphans": {"fenced": 3},
     "redirects": {"move": 3, "hint": 1, "leaderless": 1, "disconnected": 1},
     "relay_faults": {"ring-read": 30, "wal-read": 30, "pause": 6, "relayed": 3} | dict.fromkeys(FILE_FAULTS, 1),
