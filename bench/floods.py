@@ -16,7 +16,7 @@ from contextlib import ExitStack
 from dataclasses import replace
 from functools import partial
 from multiprocessing import get_context
-from socket import SO_LINGER, SOL_SOCKET, create_connection
+from socket import SO_LINGER, SOL_SOCKET, create_connection, socket
 from statistics import median
 from typing import Annotated, Any, Final
 
@@ -56,15 +56,15 @@ def floods(
         server.store_query, server.wal = "?latency=s3-standard", "object"
     table = [["flood", "duration, s", "median write, ms", "longest write, ms"]]
     with server, ProcessPoolExecutor(1, mp_context=get_context("spawn")) as process:
-        _prepare(server)
+        prepare(server)
         loads: dict[str, Callable[[], None]] = {
             "none": partial(time.sleep, seconds),
             f"{connections * _COMMITS:,} commits of confluent-kafka": partial(_commit, server.bootstrap, connections),
         }
         for name, request in flood_requests().items():
             encoded = b"".join(encode_request(request, correlation_id=1, client_id="flood"))
-            loads[name] = partial(_flood, server.port, encoded, connections, seconds)
-        process.submit(_flood, server.port, b"", 0, 0).result()  # waits for the process to start
+            loads[name] = partial(flood, server.port, encoded, connections, seconds)
+        process.submit(flood, server.port, b"", 0, 0).result()  # waits for the process to start
         for name, load in loads.items():
             if re.search(only, name):
                 table.append([name, *map(number, _write_beside(server, process.submit(load)))])
@@ -72,7 +72,7 @@ def floods(
     return table
 
 
-def _prepare(server: Server) -> None:
+def prepare(server: Server) -> None:
     frame.create_topics(server.bootstrap, [FLOODED, _WRITTEN], _PARTITIONS)
     produce_everywhere(server, {FLOODED: _PARTITIONS, _WRITTEN: 1})
     producer = Producer({"bootstrap.servers": server.bootstrap, "transactional.id": _GROUP})
@@ -112,28 +112,36 @@ def flood_requests() -> dict[str, Any]:
     }
 
 
-def _write_beside(server: Server, flood: Future[None]) -> tuple[float, float, float]:
+def _write_beside(server: Server, running: Future[None]) -> tuple[float, float, float]:
     """Write until the flood is over. Return its duration in seconds, and the median and longest wait in ms."""
-    request, waits_ms = produce_request(_WRITTEN, 1, bytes(100)), []
+    waits_ms = []
     leaders = server.cpu_seconds_of("Leader").keys()
     during = 1
     began = flooded = time.perf_counter()
     with connected(server) as connection:
-        while (sent := time.perf_counter()) < flooded + _AFTERMATH_S:
-            response = round_trip(connection, request)
-            waits_ms.append((time.perf_counter() - sent) * 1e3)
-            if codes := error_codes(decode_response(request.__api_key__, request.__version__, response)[1]):
-                raise ServerError(f"A write failed with {min(codes).name} after {number(waits_ms[-1])} ms.")
+        while time.perf_counter() < flooded + _AFTERMATH_S:
+            waits_ms.append(timed_write(connection))
             time.sleep(_PAUSE_S)
-            if not flood.done():
+            if not running.done():
                 flooded, during = time.perf_counter(), len(waits_ms)
-    flood.result()
+    running.result()
     if leaders - server.cpu_seconds_of("Leader").keys():
         raise ServerError("A leader process was replaced during the flood.")
     return flooded - began, median(waits_ms[:during]), max(waits_ms)
 
 
-def _flood(port: int, request: bytes, connections: int, seconds: float) -> None:
+def timed_write(connection: socket) -> float:
+    """Write one record to a topic that is not flooded, and return the wait in ms."""
+    request = produce_request(_WRITTEN, 1, bytes(100))
+    sent = time.perf_counter()
+    response = round_trip(connection, request)
+    wait_ms = (time.perf_counter() - sent) * 1e3
+    if codes := error_codes(decode_response(request.__api_key__, request.__version__, response)[1]):
+        raise ServerError(f"A write failed with {min(codes).name} after {number(wait_ms)} ms.")
+    return wait_ms
+
+
+def flood(port: int, request: bytes, connections: int, seconds: float) -> None:
     burst = memoryview(request * _BURST_REQUESTS)
     with ExitStack() as stack, selectors.DefaultSelector() as selector:
         positions = {stack.enter_context(create_connection(("127.0.0.1", port))): 0 for _ in range(connections)}

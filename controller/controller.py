@@ -57,6 +57,7 @@ from raylog.controller.standby_posts import status_without_standby
 from raylog.controller.status import describe
 from raylog.controller.table_offsets import TableOffsets
 from raylog.model.admin import NewTopic, TopicResult
+from raylog.model.client_quotas import MutationQuota
 from raylog.model.controller_calls import CALLS
 from raylog.model.errors import InvalidError, RefusedDeploymentError, RetryError
 from raylog.model.features import METADATA_VERSION, RoleVersion
@@ -373,11 +374,16 @@ class Controller:
         return moved(result.plan.moves)
 
     async def create_topics(
-        self, topics: Sequence[NewTopic], *, validate_only: bool = False, timeout_ms: int = 30_000
+        self,
+        topics: Sequence[NewTopic],
+        *,
+        validate_only: bool = False,
+        timeout_ms: int = 30_000,
+        quota: MutationQuota | None = None,
     ) -> list[TopicResult]:
         parts = self._serving()
         await parts.links.catch_up([topic.name for topic in topics])
-        return await parts.admin.create(topics, validate_only=validate_only, timeout_ms=timeout_ms)
+        return await parts.admin.create(topics, validate_only=validate_only, timeout_ms=timeout_ms, quota=quota)
 
     async def check_wal_classes(self, wal_classes: Sequence[str]) -> None:
         metadata = self._serving().metadata

@@ -184,6 +184,10 @@ class Client(MetadataClient, Protocol):
         """Return the maximum size of the records in a Fetch response. Only the first batch may exceed it."""
         ...
 
+    def throttle(self, position: int, throttle_s: float) -> None:
+        """Stop reading the client's requests for this long, and report that in the response at ``position``."""
+        ...
+
     def authentication_succeeded(self, session: Session) -> None:
         """Mark the client as authenticated, so that it is served until the session expires."""
         ...

@@ -93,7 +93,7 @@ class GatewayMetrics:
         )
         self.throttled_s = counter(
             "raylog_gateway_throttled_seconds",
-            "Throttle time imposed on clients that exceeded their quotas, by API.",
+            "Throttle time imposed on clients that exceeded their quotas, by API, or `connect` for new connections.",
             ["api"],
         )
         self.redirects = counter(
@@ -110,7 +110,7 @@ class GatewayMetrics:
         )
         self.refused = counter(
             "raylog_gateway_refused_connections",
-            "Connections closed by the gateway, by reason: limit, idle, slow, frame, request, login, proxy.",
+            "Connections closed by the gateway, by reason: limit, idle, slow, frame, request, login, proxy, quota.",
             ["reason"],
         )
         self.connections = gauge("raylog_gateway_connections", "Open client connections.")

@@ -15,6 +15,7 @@ from kio.schema.errors import ErrorCode
 
 from raylog.controller.admin.configs import add_own_partitions, alter_configs, own_changes
 from raylog.controller.admin.moves import move_partitions
+from raylog.controller.admin.mutation_quotas import MutationQuotas
 from raylog.controller.admin.past_topics import before_deletion
 from raylog.controller.admin.topics import Decision, Refused, create_topic, delete_topic
 from raylog.controller.context import Context
@@ -33,7 +34,7 @@ from raylog.model.admin import (
     TopicResult,
     TopicSelector,
 )
-from raylog.model.client_quotas import QuotaAlteration, altered, checked_entity
+from raylog.model.client_quotas import MutationQuota, QuotaAlteration, altered, checked_entity
 from raylog.model.errors import InvalidError
 from raylog.model.ids import BrokerId
 from raylog.model.security import CredentialAlteration
@@ -74,12 +75,17 @@ class Admin:
     def __init__(self, context: Context) -> None:
         self._context = context
         self._metadata = context.metadata
+        self._quotas = MutationQuotas(context)
 
-    async def create(self, topics: Sequence[NewTopic], *, validate_only: bool, timeout_ms: int) -> list[TopicResult]:
+    async def create(
+        self, topics: Sequence[NewTopic], *, validate_only: bool, timeout_ms: int, quota: MutationQuota | None = None
+    ) -> list[TopicResult]:
         results = await self._process_items(
             topics,
             lambda topic: topic.name,
-            lambda state, topic: create_topic(state, self._context.rules, topic, new_topic_id(self._context.rng)),
+            lambda state, topic: self._quotas.charge(
+                quota, create_topic(state, self._context.rules, topic, new_topic_id(self._context.rng))
+            ),
             lambda topic: TopicResult(name=topic.name),
             duplicate_error=_DUPLICATE_TOPIC,
             validate_only=validate_only,
@@ -93,26 +99,33 @@ class Admin:
         assignments: Mapping[str, Sequence[tuple[BrokerId, ...]]] | None = None,
         validate_only: bool = False,
         timeout_ms: int = 30_000,
+        quota: MutationQuota | None = None,
     ) -> list[TopicResult]:
         lists = assignments or {}
         results = await self._process_items(
             list(counts),
             lambda name: name,
-            lambda state, name: add_own_partitions(state, self._context.rules, name, counts[name], lists.get(name)),
+            lambda state, name: self._quotas.charge(
+                quota, add_own_partitions(state, self._context.rules, name, counts[name], lists.get(name))
+            ),
             lambda name: TopicResult(name=name),
             duplicate_error=_DUPLICATE_TOPIC,
             validate_only=validate_only,
         )
         return results if validate_only else await self._when_adopted(results, timeout_ms)
 
-    async def delete_topics(self, topics: Sequence[TopicSelector], *, timeout_ms: int = 30_000) -> list[TopicResult]:
+    async def delete_topics(
+        self, topics: Sequence[TopicSelector], *, timeout_ms: int = 30_000, quota: MutationQuota | None = None
+    ) -> list[TopicResult]:
         planned = self._metadata.planned
         if any(one.name in planned.topic_ids or one.topic_id in planned.topics for one in topics):
             await before_deletion(self._context)
         return await self._process_items(
             topics,
             lambda selector: selector,
-            lambda state, selector: delete_topic(state, self._context.rules, selector),
+            lambda state, selector: self._quotas.charge(
+                quota, delete_topic(state, self._context.rules, selector), selector.topic_id
+            ),
             # A topic selected by name has its id returned only if the deletion succeeds.
             lambda selector: TopicResult(name=selector.name or "", topic_id=selector.topic_id),
             duplicate_error=_DUPLICATE_TOPIC,

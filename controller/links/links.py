@@ -273,6 +273,7 @@ class Links:
         if not link.topics or link.bytes_per_s < 0 or link.start_ms < -2:
             raise InvalidError("A link needs a topic pattern, a rate of at least 0, and a valid start time.")
         settings.check(link.bootstrap, link.settings)
+        self._metadata.check([LinkConfigured.of(link)])
         poller = self._poller(link)
         try:
             view = await poller.ask()
@@ -397,7 +398,7 @@ class Links:
 
 def _user_fields(link: Link) -> tuple[object, ...]:
     """Return the user-specified fields of a link, for comparison."""
-    return link.bootstrap, dict(link.settings), tuple(link.topics), link.start_ms, link.bytes_per_s
+    return link.bootstrap, dict(link.settings), tuple(link.topics), link.start_ms, link.bytes_per_s, link.all_quotas
 
 
 def _named(names: Sequence[str], what: str = "topic") -> str:

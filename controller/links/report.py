@@ -163,6 +163,7 @@ def describe(
         "ignored": list(link.ignored),
         "start_ms": link.start_ms,
         "bytes_per_s": link.bytes_per_s,
+        "all_quotas": link.all_quotas,
         "fault": "" if poller is None else poller.fault,
         "topics": list(map(shown, topics)),
         "groups": [_group(group, linked) for group in groups],

@@ -6,6 +6,8 @@
   topic of the link.
 - Cluster ACLs must be granted manually, except for IdempotentWrite, which old producers need.
 - The ACLs of the link's own user are not replicated.
+- Quotas other than byte rates are replicated only on request. Requests cost more CPU time here than in Kafka, and
+  clients may share the address of a load balancer, so the source's values could throttle migrated clients.
 - Once any topic is promoted, removals are not replicated, because the old cluster is likely to be decommissioned.
 """
 
@@ -19,7 +21,7 @@ from kio.static.protocol import Payload
 from raylog.controller.metadata.records import AclsChanged, ClientQuotasSet, EntityQuotas, Record, SourceFollowed
 from raylog.controller.metadata.state import MetadataState
 from raylog.model.acls import EVERYTHING, USER_PREFIX, Acl, Operation, Pattern, Permission, Resource
-from raylog.model.client_quotas import Entity, altered, checked_entity
+from raylog.model.client_quotas import BYTE_RATES, QUOTA_KEYS, Entity, altered, checked_entity
 from raylog.model.errors import InvalidError
 from raylog.model.links import Link
 from raylog.protocol.kafka.configs import DescribeClientQuotasRequest
@@ -134,7 +136,7 @@ def follow_rights(state: MetadataState, link: Link, seen: SourceRights) -> Decid
         acls = acls_here(theirs, set(before.acls), ours, {name for name in others if not name.startswith("__")}, notes)
         records += _changed_acls(state, set(before.acls), set(acls), may_remove=may_remove)
     if seen.quotas is not None:
-        known = _quotas_here(seen.quotas, notes)
+        known = _quotas_here(link, seen.quotas, notes)
         records += _changed_quotas(state, {each.entity: each.quotas for each in quotas}, known, may_remove=may_remove)
         quotas = tuple(EntityQuotas(entity, values) for entity, values in sorted(known.items(), key=str))
     now = SourceFollowed(name=link.name, acls=acls, client_quotas=quotas)
@@ -195,16 +197,27 @@ def _changed_acls(state: MetadataState, before: set[Acl], now: set[Acl], *, may_
     return [AclsChanged(created=created, deleted=deleted)] if created or deleted else []
 
 
-def _quotas_here(there: Mapping[Entity, Mapping[str, float]], notes: list[str]) -> dict[Entity, dict[str, float]]:
+def _quotas_here(
+    link: Link, there: Mapping[Entity, Mapping[str, float]], notes: list[str]
+) -> dict[Entity, dict[str, float]]:
     result: dict[Entity, dict[str, float]] = {}
     refused: dict[str, None] = {}
+    left_out: set[str] = set()
     for entity, values in there.items():
         for key, value in values.items():
+            if key in QUOTA_KEYS and key not in BYTE_RATES and not link.all_quotas:
+                left_out.add(key)
+                continue
             try:
                 result[entity] = altered(checked_entity(entity), result.get(entity, {}), [(key, value)])
             except InvalidError as error:
                 refused[str(error)] = None
     notes.extend(refused)
+    if left_out:
+        notes.append(
+            f"Quotas of {_some(sorted(left_out))} are not replicated, because the source's values may be too low here: "
+            f"set your own, or run 'raylog link alter {link.name} --all-quotas'."
+        )
     return result
 
 

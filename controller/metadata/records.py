@@ -21,7 +21,7 @@ Each version adds the following:
 - 13: ``retention_defaults_set``.
 - 14: ``partners_assigned``.
 - 15: new controller calls that order batches across brokers, with no new records.
-- 16: heartbeats of gateways, with no new records.
+- 16: ``all_quotas`` in ``link_configured``, and quotas other than byte rates.
 """
 
 import json
@@ -33,9 +33,15 @@ from typing import Any, ClassVar, Final, NamedTuple, TypeVar, dataclass_transfor
 from uuid import UUID
 
 from raylog.model.acls import Acl
-from raylog.model.client_quotas import Entity
+from raylog.model.client_quotas import BYTE_RATES, Entity
 from raylog.model.errors import CorruptError, InvalidError, NewerFormatError
-from raylog.model.features import LINKS_SINCE, METADATA_VERSION, PARTNERS_SINCE, RETENTION_DEFAULTS_SINCE
+from raylog.model.features import (
+    ALL_QUOTAS_SINCE,
+    LINKS_SINCE,
+    METADATA_VERSION,
+    PARTNERS_SINCE,
+    RETENTION_DEFAULTS_SINCE,
+)
 from raylog.model.ids import BrokerId, Changes, LeaderId, LogEpoch, TopicId
 from raylog.model.links import Link
 from raylog.model.partners import Partners
@@ -49,6 +55,8 @@ from raylog.model.settings.group_config import GROUP_CONFIGS
 T = TypeVar("T")
 _FIELDS_SINCE: Final = {"replication_factor": 6, "link": 7}
 """The metadata version that introduced each field that is newer than its record type."""
+_FLAGS: Final = frozenset({"all_quotas"})
+"""The fields that are written only if they are true, which needs a newer metadata version (``_since``)."""
 
 
 @dataclass_transform(frozen_default=True, kw_only_default=True)
@@ -344,6 +352,7 @@ class LinkConfigured(Record):
     """The source's cluster id, or empty if unknown."""
     ignored: tuple[str, ...] = ()
     """Names of topics that are not to be linked, because they were deleted here."""
+    all_quotas: bool = False
 
     @classmethod
     def of(cls, link: Link) -> "LinkConfigured":
@@ -487,7 +496,8 @@ def version_of(data: bytes) -> int:
 
 def _to_json(record: Record, version: int) -> dict[str, object]:
     names = (f.name for f in fields(record) if _FIELDS_SINCE.get(f.name, 0) <= version)
-    return {"type": _name(type(record).__name__), **{name: getattr(record, name) for name in names}}
+    values = {name: getattr(record, name) for name in names if name not in _FLAGS or getattr(record, name)}
+    return {"type": _name(type(record).__name__), **values}
 
 
 def _from_json(values: Mapping[str, Any]) -> Record:
@@ -523,10 +533,17 @@ def _settings_in(record: Record) -> list[tuple[ConfigKey | None, str]]:
             return []
 
 
+def _needs_all_quotas(record: Record) -> bool:
+    """Return whether the record stores, or lets a link copy, a quota other than a byte rate."""
+    if isinstance(record, ClientQuotasSet):
+        return any(key not in BYTE_RATES for key in record.quotas)
+    return isinstance(record, LinkConfigured) and record.all_quotas
+
+
 def _since(record: Record) -> int:
     """Return the first metadata version that supports the record."""
     settings = (key.version_needed(value) for key, value in _settings_in(record) if key is not None)
-    return max([_SINCE.get(type(record), 0), *settings])
+    return max([_SINCE.get(type(record), 0), ALL_QUOTAS_SINCE if _needs_all_quotas(record) else 0, *settings])
 
 
 def as_of(records: Iterable[Record], version: int) -> list[Record]:

@@ -36,7 +36,19 @@ _DEFINITIONS: Final[Mapping[int, Callable[[str], ConfigKey | None]]] = {
 _SENSITIVE: Final = re.compile(r"password|secret|token|(^|\.)(ssl|sasl)\.")
 _OPERATIONS: Final = dict(enumerate(("set", "delete", "append", "subtract")))
 _PUBLIC_ARGUMENTS: Final = frozenset(
-    {"as", "at_ms", "bootstrap", "bytes_per_s", "ignored", "is_forced", "keeps_source", "start_ms", "topics", "when"}
+    {
+        "as",
+        "at_ms",
+        "bootstrap",
+        "bytes_per_s",
+        "ignored",
+        "is_forced",
+        "keeps_source",
+        "start_ms",
+        "topics",
+        "when",
+        "all_quotas",
+    }
 )
 
 

@@ -2,10 +2,11 @@
 
 - ``ports`` binds the listeners' ports, and ``registry_sockets`` binds the Unix sockets for the schema registry.
 - ``server`` accepts and tracks the connections.
-- ``proxy_server`` and ``proxy_header`` read a client's address from a load balancer's PROXY protocol header.
+- ``acceptor`` and ``proxy_header`` find a client's address before TLS, and ``admission`` applies its quota.
 - ``connection`` dispatches requests to their handlers and sends the responses.
 - ``gates`` applies backpressure, and blocks requests from unauthenticated clients.
-- ``quotas`` enforces byte-rate quotas across all gateways of a node.
+- ``quotas`` tracks usage across all gateways of a node, ``request_cost`` estimates CPU time, and ``throttling`` pauses
+  a connection.
 - ``answers`` encodes responses, and ``response_queue`` keeps them in order.
 - ``api_errors`` maps error codes to ones that the client expects.
 - ``client_log`` limits how many log lines clients can cause.

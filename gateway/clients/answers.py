@@ -17,7 +17,7 @@ from raylog.protocol.error_codes import error_codes
 from raylog.protocol.gather import Part
 from raylog.protocol.transport.frame_memory import SIZE_BYTES
 from raylog.protocol.values import ms
-from raylog.protocol.wire import RequestHead, encode_response, read_response, with_correlation_id
+from raylog.protocol.wire import RequestHead, encode_response, read_response, with_correlation_id, with_throttle_time
 
 
 def translate_errors(api_key: int, api_version: int, response: Payload) -> tuple[Payload, set[ErrorCode]]:
@@ -62,7 +62,7 @@ def encode_for_client(
     if response is None:
         return (), NO_ERRORS
     if isinstance(response, EncodedResponse):
-        if all(API_ERRORS[head.api_key].sent(code, head.api_version) is code for code in response.codes):
+        if not response.codes or _has_only_expected_codes(head, response):
             return with_correlation_id(response.frame, head.correlation_id, request=False), response.codes
         return encode_for_client(api, head, read_response(head.api_key, head.api_version, response.frame))
     sent, codes = translate_errors(head.api_key, head.api_version, response)
@@ -72,20 +72,31 @@ def encode_for_client(
     return encode_response(head.correlation_id, sent, version), codes
 
 
-def encode_throttled(head: RequestHead, response: Response, throttle_s: float) -> Sequence[Part]:
-    """Encode a response with its throttle time: how long the gateway will not read from the client (KIP-219)."""
-    if isinstance(response, EncodedResponse):
-        response = response.frame
-    entity: Any = response
+def encode_throttled(api: Api, head: RequestHead, response: Response, throttle_s: float) -> Sequence[Part]:
+    """Encode a response with its throttle time: how long the gateway will not read from the client (KIP-219).
+
+    Some APIs and old versions have no field for it. Their clients only notice the delay.
+    """
     throttle_ms = math.ceil(throttle_s * 1000)
     if isinstance(response, FetchOutcome):
         return _encode_fetch(head, response, throttle_ms)[0]
-    if isinstance(response, BUFFERS):
-        entity = read_response(head.api_key, head.api_version, response)
-    else:
-        entity = translate_errors(head.api_key, head.api_version, entity)[0]
-    throttled = replace(entity, throttle_time=ms(throttle_ms))
-    return encode_response(head.correlation_id, throttled, head.api_version)
+    entity: Any = response
+    if isinstance(response, EncodedResponse) and _has_only_expected_codes(head, response):
+        entity = response.frame
+    elif isinstance(response, EncodedResponse):
+        entity = read_response(head.api_key, head.api_version, response.frame)
+    if isinstance(entity, BUFFERS):
+        frame = with_throttle_time(head.api_key, head.api_version, entity, throttle_ms)
+        if frame is not None:
+            return with_correlation_id(frame, head.correlation_id, request=False)
+        entity = read_response(head.api_key, head.api_version, entity)
+    if hasattr(entity, "throttle_time"):
+        entity = replace(entity, throttle_time=ms(throttle_ms))
+    return encode_for_client(api, head, entity)[0]
+
+
+def _has_only_expected_codes(head: RequestHead, response: EncodedResponse) -> bool:
+    return all(API_ERRORS[head.api_key].sent(code, head.api_version) is code for code in response.codes)
 
 
 def _encode_fetch(head: RequestHead, outcome: FetchOutcome, throttle_ms: int) -> tuple[list[Part], set[ErrorCode]]:

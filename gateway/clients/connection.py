@@ -32,7 +32,7 @@ from raylog.gateway.clients.offset_order import READS_END_OFFSETS, OffsetOrder
 from raylog.gateway.clients.request_watch import RequestWatch
 from raylog.gateway.clients.response_queue import PendingResponse, ResponseQueue
 from raylog.gateway.clients.shared import SharedByClients
-from raylog.gateway.clients.throttling import apply_throttle, charge
+from raylog.gateway.clients.throttling import Throttle
 from raylog.gateway.context import RequestContext
 from raylog.gateway.fetch.responses import FetchOutcome
 from raylog.gateway.fetch.sessions import FetchSessions
@@ -48,7 +48,6 @@ from raylog.gateway.redirects.redirector import Redirector
 from raylog.gateway.redirects.rejections import rejection
 from raylog.gateway.redirects.shedding import SheddingRule
 from raylog.gateway.registry import Api, CloseConnection, Response
-from raylog.model.client_quotas import PRODUCED_BYTES
 from raylog.model.client_zones import Evidence
 from raylog.model.config import HostPort
 from raylog.model.errors import InvalidError
@@ -150,6 +149,7 @@ class ClientConnection(FrameProtocol):
         self.router = services.leaders.router.for_client(self._backlog)
         self._reading = ReadingRule(limits)
         self._handlers = HandlerLimit(turns)
+        self._throttle = Throttle(shared, self)
         self._pipeline: Pipeline | None = None
         """The connection's Produce statistics. None until its first Produce request."""
         self._sender: ProduceSender | None = None
@@ -236,7 +236,12 @@ class ClientConnection(FrameProtocol):
     # Used by handlers
 
     def fetch_bytes_max(self, client_id: str) -> int:
+        if self._routes.index.quotas is self._throttle.free_under:
+            return self._limits.fetch_bytes_max
         return self._shared.quotas.answer_bytes_max(self.user, client_id, self._limits.fetch_bytes_max)
+
+    def throttle(self, position: int, throttle_s: float) -> None:
+        self._throttle.pause(self._queue.at(position), throttle_s)
 
     def begin_produce(self) -> ProduceSender:
         if self._sender is None:
@@ -281,6 +286,7 @@ class ClientConnection(FrameProtocol):
 
     def authentication_succeeded(self, session: Session) -> None:
         self.user = session.user
+        self._throttle.user_changed()
         self._gate.open(session, on_end=self._regulate_reading)
         self.limit_frames(self._limits.request_bytes_max)
         self.update_zone()
@@ -435,6 +441,7 @@ class ClientConnection(FrameProtocol):
 
     def _request_received(self, frame: bytes | memoryview) -> None:
         head = None
+        began_s = self._clock.cpu_time() if self._throttle.is_timed else 0.0
         try:
             head = request_head(frame)
             if not self._gate.allows(head.api_key):
@@ -449,7 +456,7 @@ class ClientConnection(FrameProtocol):
                 or not api.min_version <= head.api_version <= api.max_version
                 or self._needs_finished_upgrade(head)
             ):
-                self._respond_unsupported(api, head, frame)
+                self._respond_unsupported(api, head, frame, began_s)
                 return
             request = read_any_request(frame, head)
         except InvalidError as error:
@@ -458,24 +465,32 @@ class ClientConnection(FrameProtocol):
         self._recogniser.learn(frame, head, request)
         if self.zone is not None and head.api_key == SHARE_FETCH_KEY:
             api = with_share_redirect(api, self.zone, request)
-        self._dispatch(api, head, frame, request)
+        self._dispatch(api, head, frame, request, began_s)
 
     def _needs_finished_upgrade(self, head: RequestHead) -> bool:
         """Return whether the request's API version is disabled until the cluster's upgrade is finished."""
         key = head.api_key
         return key in VERSIONS_SINCE and not is_enabled(key, head.api_version, self._routes.table.metadata_version)
 
-    def _respond_unsupported(self, api: Api | None, head: RequestHead, frame: Buffer) -> None:
+    def _respond_unsupported(self, api: Api | None, head: RequestHead, frame: Buffer, began_s: float) -> None:
         if api is None or api.unsupported is None:
             self.refuse("request", "the client requested an unsupported API or version", head)
             return
         context = RequestContext(self._services, self, head, frame)
-        self._response_ready(self._enqueue(api, head, len(frame)), context, api.unsupported(context))
+        pending = self._enqueue(api, head, len(frame))
+        self._throttle.admit(pending, None, began_s)
+        self._response_ready(pending, context, api.unsupported(context))
 
-    def _dispatch(self, api: Api, head: RequestHead, frame: Buffer, request: Any) -> None:
+    def _dispatch(self, api: Api, head: RequestHead, frame: Buffer, request: Any, began_s: float = 0.0) -> None:
+        """Start a request's handler. ``began_s`` is the CPU time at which decoding began, if that was measured."""
         context = RequestContext(self._services, self, head, frame, self._queue.taken + len(self._queue))
         pending = self._enqueue(api, head, len(frame))
         pending.request = request
+        throttle = self._throttle
+        if (self._routes.index.quotas is not throttle.free_under or head.client_id != throttle.client_id) and not (
+            api.key == PRODUCE and self._reading.is_rejecting
+        ):
+            began_s = throttle.admit(pending, request, began_s)
         if api.key == PRODUCE:
             is_usual = self._pipeline is not None and type(request) is TopicProduce
             pending.batches = len(request.parts) if is_usual else self._ensure_pipeline(head).record_request(request)
@@ -487,6 +502,8 @@ class ClientConnection(FrameProtocol):
         except Exception as error:  # noqa: BLE001  (a handler's bug must close only its own connection)
             self._failed(pending, error)
             return
+        if pending.request_quota is not None:
+            response = throttle.time_handler(pending, response, began_s)
         if isinstance(response, asyncio.Future):
             response.add_done_callback(partial(self._done, pending, context))
         elif isinstance(response, Coroutine):
@@ -503,15 +520,12 @@ class ClientConnection(FrameProtocol):
     def _enqueue(self, api: Api, head: RequestHead, size_bytes: int) -> PendingResponse:
         """Reserve and return a new request's entry in the connection's queue of responses.
 
-        The request counts against the gateway's memory budget and, for Produce, the client's quota. Reading from the
-        client pauses if a limit is exceeded.
+        The request counts against the gateway's memory budget. Reading from the client pauses if a limit is exceeded.
         """
         pending = PendingResponse(api, head, size_bytes, self._clock.monotonic())
         self.last_active_s = pending.received_s
         self.request_bytes += size_bytes
         self._queue.add(pending)
-        if api.key == PRODUCE and self._routes.index.quotas and not self._reading.is_rejecting:
-            charge(self._shared, self, pending, PRODUCED_BYTES, size_bytes)
         in_flight = self._shared.in_flight
         in_flight.take(size_bytes)
         if in_flight.is_over:
@@ -558,6 +572,7 @@ class ClientConnection(FrameProtocol):
     def _response_ready(self, pending: PendingResponse, context: RequestContext, response: Response) -> None:
         head, redirector = pending.head, self.redirector
         codes = NO_ERRORS
+        began_s = 0.0 if pending.request_quota is None else self._clock.cpu_time()
         if (redirector.closing.is_throttling or redirector.closing.is_slowed) and head.api_key == PRODUCE:
             pending.throttled_until_s = max(pending.throttled_until_s, redirector.closing.throttle(pending.received_s))
         try:
@@ -569,8 +584,8 @@ class ClientConnection(FrameProtocol):
                     self._note_errors(pending, codes)
                     if not isinstance(response, FetchOutcome):  # whose handler audits its denials
                         self._services.audit.error_response(context, response, codes)
-            if self._routes.index.quotas or pending.throttled_until_s:
-                apply_throttle(self._shared, self, pending, response)
+            if self._routes.index.quotas is not self._throttle.free_under or pending.throttled_until_s:
+                self._throttle.respond(pending, response, began_s)
         except Exception as error:  # noqa: BLE001  (kio raises many kinds of error for an invalid value)
             failure = AssertionError(f"The response cannot be encoded: {error!r}")
             failure.__cause__ = error

@@ -105,7 +105,7 @@ class HandlerLimit:
             self._running -= 1
 
 
-_AUTHENTICATION_APIS: Final = frozenset({17, 18, SASL_AUTHENTICATE})
+AUTHENTICATION_APIS: Final = frozenset({17, 18, SASL_AUTHENTICATE})
 """SaslHandshake, ApiVersions, SaslAuthenticate."""
 
 
@@ -136,7 +136,7 @@ class LoginGate:
         self.login = self._logins.new(is_encrypted=is_encrypted, enabled=self._enabled)
 
     def allows(self, api_key: int) -> bool:
-        return not self._is_shut or api_key in _AUTHENTICATION_APIS
+        return not self._is_shut or api_key in AUTHENTICATION_APIS
 
     def renew(self) -> SaslAuthenticator | None:
         """Start SASL re-authentication (KIP-368), and return its authenticator.

@@ -1,8 +1,7 @@
-"""Enforces byte-rate quotas by computing how long to throttle a client (KIP-13, KIP-219).
+"""Computes how long to delay a client that exceeds a byte-rate, request or connection quota (KIP-13, KIP-124, KIP-612).
 
-The algorithm is a token bucket, as in KIP-599. Clients that share a quota have one *account*, which stores one
-timestamp: when its usage so far will be paid off at its quota rate. An idle client may burst up to one quota window's
-worth of bytes. A client that uses more is throttled exactly until the excess is paid off.
+Usage is tracked in a ``Ledger``. An idle client may burst up to one quota window's worth of its quota. A client that
+uses more is throttled until the excess is paid off.
 
 A quota applies per broker, which means all gateways of a node together. Once a second, each gateway therefore sends its
 usage to the others in a datagram, over Unix sockets in the run directory. If a datagram is lost, a client can exceed
@@ -14,69 +13,88 @@ import json
 import socket
 from collections.abc import Mapping
 from contextlib import suppress
+from math import inf
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from raylog.gateway.leaders.routing import RouteFollower
-from raylog.model.client_quotas import FETCHED_BYTES, Subject
+from raylog.model.client_quotas import (
+    CONNECTIONS,
+    FETCHED_BYTES,
+    REQUEST_TIME,
+    THROTTLE_S_MAX,
+    Ledger,
+    Quota,
+    Subject,
+)
 from raylog.model.runtime.clock import Clock
 from raylog.model.runtime.logs import RoleLogger, fields
 
-_ACCOUNTS_MIN: Final = 1000
-"""Paid-off accounts are pruned only when there are more accounts than this."""
-_THROTTLE_S_MAX: Final = 3600.0
-"""The maximum throttle time. Any debt beyond it is carried forward."""
+_REQUEST_THROTTLE_S_MIN: Final = 0.05
+"""Pausing a connection costs about as much as a request, so a pause must pay for many requests."""
+_TIMER_SLACK_S: Final = 0.01
+"""A timer can fire slightly early. A client that opens one connection at a time must not lose the next to that."""
 
 Account = tuple[str, Subject]
-"""A quota's name, such as ``producer_byte_rate``, and the user and client id whose bytes are counted together."""
+"""A quota's name, such as ``producer_byte_rate``, and the clients whose usage is counted together."""
+
+
+class Admission(NamedTuple):
+    """What happens to a new connection."""
+
+    delay_s: float
+    is_accepted: bool
+    """Whether the connection is served after the delay. Otherwise it is closed then."""
 
 
 class QuotaUsage:
-    """Tracks clients' usage of their byte-rate quotas, and computes throttle times. Each gateway has one instance."""
+    """Tracks clients' usage of their quotas, and computes throttle times. Each gateway has one instance."""
 
     def __init__(self, routes: RouteFollower, clock: Clock) -> None:
         self._routes = routes
         self._clock = clock
-        self._paid_at_s: dict[Account, float] = {}
-        """When each account is paid off. A time in the past means the same as no entry."""
-        self._accounts_max = _ACCOUNTS_MIN
+        self._ledger = Ledger()
         self._used_s: dict[Account, float] | None = None
         """The usage of this gateway's clients since the last call of ``take_usage``. None before the first call."""
 
-    def charge(self, key: str, user: str, client_id: str, size_bytes: int) -> float:
-        """Count produced or fetched bytes against the client's quota, and return the throttle time in seconds.
+    def charge_bytes(self, quota: Quota, size_bytes: int) -> float:
+        """Count produced or fetched bytes, and return the throttle time in seconds. It is 0 within the quota."""
+        return min(THROTTLE_S_MAX, self._charge(quota, size_bytes))
 
-        The result is 0 if the client is within its quota or has none.
+    def charge_cpu(self, quota: Quota, cpu_s: float) -> float:
+        """Count CPU time against a request quota, and return the throttle time in seconds. It is 0 within the quota.
+
+        As in Kafka, it is at most ``quota.window.size.seconds``, so that heartbeats still arrive in time.
         """
-        found = self._routes.index.quotas[key].find(user, client_id)
-        if found is None:
+        excess_s = self._charge(quota, 100 * cpu_s)
+        if not excess_s:
             return 0.0
-        account = key, found[0]
-        used_s = size_bytes / found[1]
-        if self._used_s is not None:
-            self._used_s[account] = self._used_s.get(account, 0.0) + used_s
-        return min(_THROTTLE_S_MAX, max(0.0, self.pay(account, used_s) - self._routes.index.quota_window_s))
+        return min(max(excess_s, _REQUEST_THROTTLE_S_MIN), self._routes.index.config.quota_window_size_seconds)
+
+    def admit(self, host: str) -> Admission:
+        """Count a new connection from this address, unless it would have to wait for too long and is dropped."""
+        index = self._routes.index
+        quota = index.quotas[CONNECTIONS].find_address(host) if CONNECTIONS in index.quotas else None
+        if quota is None:
+            return Admission(0.0, is_accepted=True)
+        delay_s_max = index.config.quota_window_size_seconds
+        debt_s = self._ledger.debt_s((quota.key, quota.subject), self._clock.monotonic())
+        if debt_s + 1 / quota.rate - index.quota_window_s > delay_s_max + _TIMER_SLACK_S:
+            return Admission(delay_s_max, is_accepted=False)
+        return Admission(self._charge(quota, 1), is_accepted=True)
 
     def pay(self, account: Account, used_s: float) -> float:
-        """Charge usage to a client's quota, and return the client's total debt in seconds.
-
-        Usage is measured in time: ``used_s`` is a byte count divided by the quota's byte rate. The debt shrinks in real
-        time, so the result is how long the client would have to stay idle to clear it.
-        """
-        now = self._clock.monotonic()
-        paid_at_s = max(now, self._paid_at_s.get(account, now)) + used_s
-        self._paid_at_s[account] = paid_at_s
-        if len(self._paid_at_s) > self._accounts_max:
-            self._paid_at_s = {each: at_s for each, at_s in self._paid_at_s.items() if at_s > now}
-            self._accounts_max = max(_ACCOUNTS_MIN, 2 * len(self._paid_at_s))
-        return paid_at_s - now
+        """Charge usage to an account, and return its debt. Both are in seconds, as ``Ledger`` explains."""
+        # The delays for these quotas are bounded, so their debt could otherwise grow for as long as a client is busy.
+        is_bounded = account[0] in (REQUEST_TIME, CONNECTIONS)
+        debt_s_max = 2 * self._routes.index.quota_window_s + _SEND_INTERVAL_S if is_bounded else inf
+        return self._ledger.charge(account, used_s, self._clock.monotonic(), debt_s_max)
 
     def take_usage(self) -> dict[Account, float]:
         """Return how much of each quota this gateway's clients have used since the last call. The caller sends the
         result to the node's other gateways.
 
-        Usage is in seconds: bytes divided by the quota's rate. The first call starts the tracking, so its result is
-        empty.
+        Usage is in seconds. The first call starts the tracking, so its result is empty.
         """
         used, self._used_s = self._used_s, {}
         return used or {}
@@ -88,8 +106,15 @@ class QuotaUsage:
         throttled.
         """
         index = self._routes.index
-        found = index.quotas[FETCHED_BYTES].find(user, client_id) if index.quotas else None
-        return limit_bytes if found is None else int(min(limit_bytes, found[1] * index.quota_window_s))
+        quota = index.quotas[FETCHED_BYTES].find(user, client_id) if FETCHED_BYTES in index.quotas else None
+        return limit_bytes if quota is None else int(min(limit_bytes, quota.rate * index.quota_window_s))
+
+    def _charge(self, quota: Quota, amount: float) -> float:
+        """Count an amount in the quota's unit, and return the seconds by which the debt exceeds the allowed burst."""
+        account, used_s = (quota.key, quota.subject), amount / quota.rate
+        if self._used_s is not None:
+            self._used_s[account] = self._used_s.get(account, 0.0) + used_s
+        return max(0.0, self.pay(account, used_s) - self._routes.index.quota_window_s)
 
 
 _SEND_INTERVAL_S: Final = 1.0

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from raylog.gateway.registry import Api
+from raylog.model.client_quotas import Quota
 from raylog.protocol.gather import Part
 from raylog.protocol.wire import RequestHead
 
@@ -18,7 +19,17 @@ from raylog.protocol.wire import RequestHead
 class PendingResponse:
     """The queue entry of a request whose response has not been sent yet."""
 
-    __slots__ = ("api", "batches", "buffers", "head", "received_s", "request", "size_bytes", "throttled_until_s")
+    __slots__ = (
+        "api",
+        "batches",
+        "buffers",
+        "head",
+        "received_s",
+        "request",
+        "request_quota",
+        "size_bytes",
+        "throttled_until_s",
+    )
 
     def __init__(self, api: Api, head: RequestHead, size_bytes: int, received_s: float) -> None:
         self.api = api
@@ -34,6 +45,8 @@ class PendingResponse:
         """The encoded response. None until it is ready, and empty if the request gets no response."""
         self.throttled_until_s = 0.0
         """If the request exceeded the client's quota, the time until which the connection is not read."""
+        self.request_quota: Quota | None = None
+        """The quota that counts the request's CPU time, if any."""
 
 
 class ResponseQueue:
@@ -62,6 +75,10 @@ class ResponseQueue:
 
     def oldest(self) -> PendingResponse | None:
         return self._pending[0] if self._pending else None
+
+    def at(self, position: int) -> PendingResponse:
+        """Return the entry of the request that follows ``position`` others on the connection."""
+        return self._pending[position - self.taken]
 
     async def reach_front(self, position: int) -> None:
         """Wait until the responses to the connection's first ``position`` requests have left the queue."""

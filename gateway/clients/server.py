@@ -3,13 +3,15 @@
 import asyncio
 import socket
 from collections.abc import Mapping
+from contextlib import ExitStack, suppress
 from functools import partial
 from typing import Final
 
 from raylog.gateway.authentication.tls import Tls
+from raylog.gateway.clients.acceptor import Acceptor
+from raylog.gateway.clients.admission import Admissions, Detach
 from raylog.gateway.clients.client_log import ClientLog
 from raylog.gateway.clients.connection import ClientConnection
-from raylog.gateway.clients.proxy_server import ProxyServer
 from raylog.gateway.clients.quotas import QuotaUsage
 from raylog.gateway.clients.shared import SharedByClients
 from raylog.gateway.context import GatewayServices
@@ -20,9 +22,11 @@ from raylog.gateway.readiness import ReadyState
 from raylog.gateway.redirects.redirector import Redirects
 from raylog.gateway.redirects.shedding import LoadShedder
 from raylog.gateway.registry import ApiTable, Response
+from raylog.model.client_quotas import CONNECTIONS
 from raylog.model.config import HostPort
 from raylog.model.errors import InvalidError
 from raylog.model.runtime.logs import RoleLogger, fields
+from raylog.model.runtime.tasks import start_background, wait_and_discard
 from raylog.model.settings.listeners import Listener
 from raylog.protocol.transport.turns import CLIENT_TURN_S, TurnQueue
 
@@ -79,33 +83,26 @@ class ClientServer:
         self._connections: dict[ClientConnection, None] = {}
         """The open connections. A dict keeps their order, so that they are closed in a deterministic order."""
         self._ending: set[asyncio.Task[Response]] = set()
-        self._servers: list[asyncio.Server | ProxyServer] = []
+        self._servers: list[asyncio.Server | Acceptor] = []
+        self._admissions = Admissions(self.quotas, services.clock, metrics, self._shared.log)
+        self._opening: set[asyncio.Task[None]] = set()
+        """The tasks of the connections that wait for their quota or their TLS handshake."""
         self._is_closed = False
 
     async def start(self, listener: Listener, bound: socket.socket) -> None:
         """Accept a listener's connections on the socket ``bound``."""
-        tls = self._tls.get(listener.name)
-        context, handshake_s = (None, None) if tls is None else (tls.context, _HANDSHAKE_S)
         loop = asyncio.get_running_loop()
-        new_connection = partial(ClientConnection, self, self._shared, listener)
-
-        async def serve(accepted: socket.socket, client: HostPort) -> None:
-            await loop.connect_accepted_socket(
-                partial(new_connection, client), accepted, ssl=context, ssl_handshake_timeout=handshake_s
-            )
-
-        server: asyncio.Server | ProxyServer
-        if listener.proxy_sources:
+        serve = partial(self._open_later, listener)
+        server: asyncio.Server | Acceptor
+        if listener.proxy_sources or listener.name in self._tls:
             bound.listen(_BACKLOG)
-            server = ProxyServer(
+            server = Acceptor(
                 bound, listener.proxy_sources, self._limits, serve=serve, on_refused=self._note_proxy_refusal
             )
         elif listener.is_unix_socket:
-            server = await loop.create_unix_server(new_connection, sock=bound)
+            server = await loop.create_unix_server(partial(ClientConnection, self, self._shared, listener), sock=bound)
         else:
-            server = await loop.create_server(
-                new_connection, sock=bound, backlog=_BACKLOG, ssl=context, ssl_handshake_timeout=handshake_s
-            )
+            server = await loop.create_server(partial(self._plain_protocol, listener), sock=bound, backlog=_BACKLOG)
         self._servers.append(server)
 
     async def run(self) -> None:
@@ -144,9 +141,7 @@ class ClientServer:
         self._stop_accepting()
         for connection in tuple(self._connections):
             connection.abort()
-        for server in self._servers:
-            if isinstance(server, ProxyServer):
-                await server.wait_closed()
+        await wait_and_discard(self._opening)
         while self._connections or self._ending:
             await (asyncio.wait(self._ending, timeout=_FINISH_POLL_S) if self._ending else self._clock.sleep(0))
 
@@ -169,6 +164,31 @@ class ClientServer:
             self._ending.add(task)
             task.add_done_callback(self._ending.discard)
 
+    def _plain_protocol(self, listener: Listener) -> asyncio.BaseProtocol:
+        if CONNECTIONS in self.services.leaders.routes.index.quotas:
+            return Detach(partial(self._open_later, listener))
+        return ClientConnection(self, self._shared, listener)
+
+    def _open_later(self, listener: Listener, accepted: socket.socket, client: HostPort) -> None:
+        task = start_background(self._open(listener, accepted, client))
+        self._opening.add(task)
+        task.add_done_callback(self._opening.discard)
+
+    async def _open(self, listener: Listener, accepted: socket.socket, client: HostPort) -> None:
+        """Serve an accepted socket once its address's quota allows that."""
+        with ExitStack() as unserved:
+            unserved.enter_context(accepted)
+            if not await self._admissions.admit(accepted, client):
+                return
+            unserved.pop_all()
+        tls = self._tls.get(listener.name)
+        context, handshake_s = (None, None) if tls is None else (tls.context, _HANDSHAKE_S)
+        new_connection = partial(ClientConnection, self, self._shared, listener, client)
+        with suppress(OSError):  # a failed TLS handshake only closes the connection
+            await asyncio.get_running_loop().connect_accepted_socket(
+                new_connection, accepted, ssl=context, ssl_handshake_timeout=handshake_s
+            )
+
     def _note_proxy_refusal(self, peer: str, reason: str) -> None:
         self._metrics.refused.labels("proxy").inc()
         self._shared.log.refused(peer, reason)
@@ -177,6 +197,9 @@ class ClientServer:
         self._is_closed = True
         for server in self._servers:
             server.close()
+        for task in self._opening:
+            # A task that is cancelled before it starts would leak its socket.
+            asyncio.get_running_loop().call_soon(task.cancel)
 
     def _renew(self, listener: str, tls: Tls) -> None:
         try:

@@ -90,12 +90,7 @@ def _is_wanted(quotas: ClientQuotas, wanted: Mapping[str, ComponentData], *, is_
     )
 
 
-@handles(
-    AlterClientQuotasRequest,
-    0,
-    1,
-    left_out="Quotas other than `producer_byte_rate` and `consumer_byte_rate`. They are rejected with an explanation.",
-)
+@handles(AlterClientQuotasRequest, 0, 1, left_out="Host names as `ip` entities.")
 async def alter_client_quotas(context: RequestContext, request: AlterClientQuotasRequest) -> AlterClientQuotasResponse:
     """AlterClientQuotas (key 49), versions 0-1: KIP-546. The controller checks and stores the quotas."""
     alterations = [

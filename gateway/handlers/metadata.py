@@ -24,7 +24,7 @@ from raylog.gateway.broker.balancer_view import with_spare_ids
 from raylog.gateway.broker.metadata_cache import Audience, TopicEncoder
 from raylog.gateway.broker.producer_view import broker_view, duplicates_at_omitted_brokers, ignores_partner_changes
 from raylog.gateway.context import RequestContext
-from raylog.gateway.handlers.common.topic_creation import create_topics
+from raylog.gateway.handlers.common.topic_creation import create_topics, mutation_quota
 from raylog.gateway.registry import handles
 from raylog.model.acls import Operation, Resource
 from raylog.model.ids import BrokerId
@@ -162,7 +162,7 @@ async def _create_missing(context: RequestContext, names: Sequence[str], *, may_
     # A topic that still existed when the request was authorized has not been checked for CREATE permission.
     missing = [name for name in missing if context.may_create(name)]
     if missing and may_create and context.routes.index.config.auto_create_topics_enable:
-        errors |= await create_topics(context, missing)
+        errors |= await create_topics(context, missing, mutation_quota(context, is_strict=True))
     return errors
 
 

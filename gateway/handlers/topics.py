@@ -12,7 +12,7 @@ from kio.schema.errors import ErrorCode
 
 from raylog.gateway.broker.balancer_view import real_replicas
 from raylog.gateway.context import RequestContext
-from raylog.gateway.handlers.common.topic_creation import wait_for_leaders, wait_for_routes
+from raylog.gateway.handlers.common.topic_creation import mutation_quota, wait_for_leaders, wait_for_routes
 from raylog.gateway.registry import handles
 from raylog.model.admin import LEADER_WAIT_MS_MAX, NewTopic, TopicResult, TopicSelector
 from raylog.model.errors import RetryError
@@ -35,6 +35,8 @@ from raylog.protocol.values import NO_THROTTLE, i8, i16, i32, to_ms, topic_name
 
 T = TypeVar("T")
 _REPEATED: Final = "The topic appears more than once in the request."
+_STRICT_SINCE: Final = {19: 6, 20: 5, 37: 3}
+"""The first version of each API whose clients know THROTTLING_QUOTA_EXCEEDED (KIP-599)."""
 
 
 @handles(
@@ -95,13 +97,27 @@ async def _create_and_wait(
     timeout_ms = max(0, to_ms(request.timeout))
     until_s = context.services.clock.monotonic() + min(timeout_ms, LEADER_WAIT_MS_MAX) / 1000
     try:
-        results = await call(validate_only=request.validate_only, timeout_ms=timeout_ms)
+        results = await _within_quota(
+            context, partial(call, validate_only=request.validate_only, timeout_ms=timeout_ms)
+        )
     except RetryError as error:
         return [_refused(name, ErrorCode.request_timed_out, str(error)) for name in counts]
     if not request.validate_only:
         await wait_for_leaders(
             context, {one.name: counts[one.name] or one.partitions for one in results if not one.error_code}, until_s
         )
+    return results
+
+
+async def _within_quota(
+    context: RequestContext, call: Callable[..., Awaitable[list[TopicResult]]]
+) -> list[TopicResult]:
+    """Call the controller with the client's mutation quota, and throttle the client if it has exceeded that."""
+    clock, head = context.services.clock, context.head
+    began_s = clock.monotonic()
+    results = await call(quota=mutation_quota(context, is_strict=head.api_version >= _STRICT_SINCE[head.api_key]))
+    if throttle_s := max((result.throttle_s for result in results), default=0.0):
+        context.client.throttle(context.position, began_s + throttle_s - clock.monotonic())
     return results
 
 
@@ -188,9 +204,9 @@ async def delete_topics(context: RequestContext, request: DeleteTopicsRequest) -
     faults = {selector: _fault(context, selector, is_repeated=selector in repeated) for selector in selectors}
     good = [selector for selector in selectors if faults[selector] is None]
     results = [fault for fault in faults.values() if fault is not None]
-    timeout_ms = max(0, to_ms(request.timeout))
+    delete = partial(context.services.controller.delete_topics, good, timeout_ms=max(0, to_ms(request.timeout)))
     try:
-        results += await context.services.controller.delete_topics(good, timeout_ms=timeout_ms) if good else []
+        results += await _within_quota(context, delete) if good else []
     except RetryError as error:
         results += [_refused(each.name or "", ErrorCode.request_timed_out, str(error), each.topic_id) for each in good]
     gone = {result.topic_id for result in results if result.error_code == ErrorCode.none}

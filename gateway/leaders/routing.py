@@ -287,10 +287,10 @@ class RouteIndex:
     def quotas(self) -> dict[str, QuotaTable]:
         """The client quotas by name, such as ``producer_byte_rate``.
 
-        Empty if no client has a quota, so that the check on each request is cheap.
+        Only the kinds that some client has are present. The object is replaced whenever a quota changes.
         """
         tables = {key: QuotaTable(key, self.table.client_quotas) for key in QUOTA_KEYS}
-        return tables if any(tables.values()) else {}
+        return {key: table for key, table in tables.items() if table}
 
     @cached_property
     def quota_window_s(self) -> int:

@@ -21,12 +21,20 @@ from raylog.client.access import (
     known_acls,
     known_quotas,
     known_users,
-    rate_of,
+    limit_of,
     remove_acls,
     set_password,
 )
 from raylog.client.cluster import Cluster
-from raylog.model.client_quotas import CLIENT_ID, FETCHED_BYTES, PRODUCED_BYTES
+from raylog.model.client_quotas import (
+    CLIENT_ID,
+    CONNECTIONS,
+    FETCHED_BYTES,
+    IP,
+    MUTATIONS,
+    PRODUCED_BYTES,
+    REQUEST_TIME,
+)
 from raylog.model.errors import InvalidError
 from raylog.model.text.text_files import text_of
 
@@ -38,7 +46,7 @@ acls = typer.Typer(
     help="Manage users' permissions (ACLs), on clusters that require authentication.", no_args_is_help=True
 )
 Names = list[str] | None
-quotas = typer.Typer(help="Manage clients' produce and consume quotas.", no_args_is_help=True)
+quotas = typer.Typer(help="Manage clients' quotas.", no_args_is_help=True)
 
 
 @users.command("list")
@@ -195,16 +203,18 @@ def set_quotas(
         str | None,
         typer.Option(
             metavar="ID",
-            help="Set a quota that is shared by all clients with this client.id. Either this option or --default is "
-            "required.",
+            help="Set a quota that is shared by all clients with this client.id.",
         ),
+    ] = None,
+    ip: Annotated[
+        str | None, typer.Option(metavar="ADDRESS", help="Set the connection quota of the clients at this IP address.")
     ] = None,
     default: Annotated[
         bool,
         typer.Option(
             "--default",
-            help="Set the default quota, which applies separately to each client.id that has no quota of its own. "
-            "Either this option or --client-id is required.",
+            help="Set the default quota, which applies separately to each client.id or address that has no quota of "
+            "its own. Either this option, --client-id or --ip is required.",
         ),
     ] = False,
     produce: Annotated[
@@ -223,21 +233,58 @@ def set_quotas(
             "removes the consume quota. If omitted, the consume quota is unchanged.",
         ),
     ] = None,
+    cpu: Annotated[
+        str | None,
+        typer.Option(
+            metavar="PERCENT",
+            help="Throttle the clients' requests to this percentage of one core per broker (request_percentage). "
+            f"'{NO_LIMIT}' removes the quota. If omitted, it is unchanged.",
+        ),
+    ] = None,
+    mutations: Annotated[
+        str | None,
+        typer.Option(
+            metavar="RATE",
+            help="Let the clients create or delete this many partitions per second (controller_mutation_rate). "
+            f"'{NO_LIMIT}' removes the quota. If omitted, it is unchanged.",
+        ),
+    ] = None,
+    connections: Annotated[
+        str | None,
+        typer.Option(
+            metavar="RATE",
+            help="Let an address open this many connections per second per broker (connection_creation_rate). "
+            f"'{NO_LIMIT}' removes the quota. If omitted, it is unchanged.",
+        ),
+    ] = None,
     json: Json = False,
 ) -> None:
-    """Set or remove produce and consume quotas. Clients that exceed a quota are throttled."""
-    if (client_id is None) != default:
-        raise InvalidError("Specify which clients the quota applies to: either --client-id ID or --default.")
-    changes = {
-        key: rate_of(text) for key, text in ((PRODUCED_BYTES, produce), (FETCHED_BYTES, consume)) if text is not None
+    """Set or remove quotas. Clients that exceed a quota are throttled."""
+    if [client_id is not None, ip is not None, default].count(True) != 1:
+        raise InvalidError(
+            "Specify which clients the quota applies to: either --client-id ID or --default, or --ip ADDRESS."
+        )
+    texts = {
+        PRODUCED_BYTES: produce,
+        FETCHED_BYTES: consume,
+        REQUEST_TIME: cpu,
+        MUTATIONS: mutations,
+        CONNECTIONS: connections,
     }
+    changes = {key: limit_of(key, text) for key, text in texts.items() if text is not None}
     if not changes:
-        raise InvalidError("Specify what to limit: --produce SIZE, --consume SIZE or both.")
-    alter_quotas(cluster, {CLIENT_ID: client_id}, changes)
+        raise InvalidError("Specify what to limit: --produce, --consume, --cpu, --mutations or --connections.")
+    if (ip is not None or CONNECTIONS in changes) and (client_id is not None or changes.keys() != {CONNECTIONS}):
+        raise InvalidError(
+            "Connection quotas apply to addresses, and the others to client ids: use --connections alone, with --ip "
+            "ADDRESS or --default."
+        )
+    entity = {IP: ip} if CONNECTIONS in changes else {CLIENT_ID: client_id}
+    alter_quotas(cluster, entity, changes)
     if json:
-        return print_json({"entity": {CLIENT_ID: client_id}, "quotas": changes})
+        return print_json({"entity": entity, "quotas": changes})
     is_set = any(limit is not None for limit in changes.values())
-    note(f"The quota for {_entity({CLIENT_ID: client_id})} is {'set' if is_set else 'removed'}.")
+    note(f"The quota for {_entity(entity)} is {'set' if is_set else 'removed'}.")
 
 
 def _entity(entity: Entity) -> str:

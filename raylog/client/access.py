@@ -6,6 +6,7 @@ from typing import Any, Final
 from raylog.client.cluster import Cluster
 from raylog.client.connection import ask, raise_refusal
 from raylog.model.acls import EVERYTHING, USER_PREFIX, Acl, Operation, Pattern, Permission, Resource
+from raylog.model.client_quotas import BYTE_RATES, REQUEST_TIME
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.security import ITERATIONS, SCRAM_MECHANISMS, salted_passwords
 
@@ -18,7 +19,7 @@ _QUOTAS_VERSION = 1
 Entity = Mapping[str, str | None]
 """A quota entity, as names by entity type, such as ``{"client-id": "etl"}``. The name None means the default entity."""
 NO_LIMIT: Final = "none"
-"""The text that ``rate_of`` parses as "no quota"."""
+"""The text that ``limit_of`` parses as "no quota"."""
 
 
 # Users
@@ -170,7 +171,7 @@ def known_quotas(cluster: Cluster) -> list[tuple[Entity, dict[str, float]]]:
 
 
 def alter_quotas(cluster: Cluster, entity: Entity, changes: Mapping[str, float | None]) -> None:
-    """Change the quotas of a user or client id. ``changes`` maps each quota's name to its new value, or to None to
+    """Change the quotas of an entity. ``changes`` maps each quota's name to its new value, or to None to
     remove it. Raises InvalidError if the cluster rejects the change."""
     entry = {
         "entity": [{"entity_type": kind, "entity_name": name} for kind, name in entity.items()],
@@ -178,6 +179,16 @@ def alter_quotas(cluster: Cluster, entity: Entity, changes: Mapping[str, float |
     }
     (result,) = ask(cluster, _ALTER_QUOTAS, _QUOTAS_VERSION, entries=[entry], validate_only=False).entries
     raise_refusal(result, InvalidError, "The quota was not changed")
+
+
+def limit_of(key: str, text: str) -> float | None:
+    """Parse the value of the quota ``key``, or return None for ``NO_LIMIT``. The cluster checks the range."""
+    if key in BYTE_RATES:
+        return rate_of(text)
+    try:
+        return None if text == NO_LIMIT else float(text.removesuffix("%") if key == REQUEST_TIME else text)
+    except ValueError:
+        raise InvalidError(f"'{text}' is not a valid {key}: specify a number, or '{NO_LIMIT}'.") from None
 
 
 def rate_of(text: str) -> float | None:

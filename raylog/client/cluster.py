@@ -122,11 +122,20 @@ class Cluster(Servers):
     def admin(self) -> "AdminClient":
         """The admin client, which all threads share and which stays connected for this object's lifetime. It is not a
         dataclass field, so a copy (``replace``, ``pickle``) creates its own."""
+        return self._new_admin("admin")
+
+    @cached_property
+    def topic_admin(self) -> "AdminClient":
+        """Like ``admin``, for creating and deleting partitions. A mutation quota can pause its connection for minutes,
+        which must not hold up other requests."""
+        return self._new_admin("topic_admin")
+
+    def _new_admin(self, name: str) -> "AdminClient":
         from confluent_kafka.admin import AdminClient
 
         with self.errors():
             made = AdminClient(cast("dict[str, Any]", self._settings({})))
-        return cast("AdminClient", vars(self).setdefault("admin", made))  # another thread may have been first
+        return cast("AdminClient", vars(self).setdefault(name, made))  # another thread may have been first
 
     def producer(self, settings: Mapping[str, object]) -> "Producer":
         from confluent_kafka import Producer

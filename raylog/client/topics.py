@@ -34,7 +34,7 @@ def create_topics(
             )
             for name in names
         ]
-        futures = cluster.admin.create_topics(
+        futures = cluster.topic_admin.create_topics(
             wanted, operation_timeout=cluster.timeout_s, request_timeout=cluster.timeout_s
         )
     created = []
@@ -50,7 +50,7 @@ def create_topics(
 
 def delete_topics(cluster: Cluster, names: Iterable[str]) -> None:
     responses = cluster.request_each(
-        lambda left: cluster.admin.delete_topics(
+        lambda left: cluster.topic_admin.delete_topics(
             left, operation_timeout=cluster.timeout_s, request_timeout=cluster.timeout_s
         ),
         names,
@@ -70,7 +70,8 @@ def add_partitions(cluster: Cluster, name: str, count: int) -> None:
         )
     wanted = [NewPartitions(name, count)]
     cluster.request_one(
-        lambda: cluster.admin.create_partitions(wanted, request_timeout=cluster.timeout_s)[name], f"Topic '{name}'"
+        lambda: cluster.topic_admin.create_partitions(wanted, request_timeout=cluster.timeout_s)[name],
+        f"Topic '{name}'",
     )
 
 

@@ -59,6 +59,8 @@ class TopicResult:
     partitions: int = -1
     configs: dict[str, str] = field(default_factory=dict)
     replication_factor: int = -1
+    throttle_s: float = 0.0
+    """How long the client must wait, because it has exceeded its mutation quota."""
 
 
 @sent()

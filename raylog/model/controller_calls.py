@@ -26,7 +26,7 @@ from raylog.model.admin import (
     TopicSelector,
 )
 from raylog.model.broker_switches import ClientKey, SwitchNotice, SwitchReply, SwitchReport, Ticket
-from raylog.model.client_quotas import QuotaAlteration
+from raylog.model.client_quotas import MutationQuota, QuotaAlteration
 from raylog.model.client_zones import ZoneQuery, ZoneResponse
 from raylog.model.features import RoleVersion
 from raylog.model.ids import BrokerId, LeaderId, LogEpoch, TopicId, TopicPartition
@@ -314,13 +314,18 @@ class ControllerClient(Protocol):
         ...
 
     async def create_topics(
-        self, topics: Sequence[NewTopic], *, validate_only: bool = False, timeout_ms: int = 30_000
+        self,
+        topics: Sequence[NewTopic],
+        *,
+        validate_only: bool = False,
+        timeout_ms: int = 30_000,
+        quota: MutationQuota | None = None,
     ) -> list[TopicResult]:
         """Create topics, and wait until all their partitions are adopted, for ``LEADER_WAIT_MS_MAX`` at most."""
         ...
 
     async def delete_topics(
-        self, topics: Sequence[TopicSelector], *, timeout_ms: int = 30_000
+        self, topics: Sequence[TopicSelector], *, timeout_ms: int = 30_000, quota: MutationQuota | None = None
     ) -> list[TopicResult]: ...
 
     @_waits(TimeoutPolicy.UNTIL_DONE)
@@ -345,6 +350,7 @@ class ControllerClient(Protocol):
         assignments: Mapping[str, Sequence[tuple[BrokerId, ...]]] | None = None,
         validate_only: bool = False,
         timeout_ms: int = 30_000,
+        quota: MutationQuota | None = None,
     ) -> list[TopicResult]:
         """Add partitions to topics. ``counts`` maps each topic's name to its new total. ``assignments`` optionally
         lists the replicas of each new partition, by topic."""

@@ -57,6 +57,9 @@ COLUMN_NAMES_SINCE: Final = 16
 SHARE_LIMIT_SINCE: Final = 16
 """The first version in which a share group's coordinator limits the records that a fetch acquires. Earlier ones would
 acquire all that the gateway has read."""
+ALL_QUOTAS_SINCE: Final = 16
+"""The first version with quotas other than byte rates. Earlier roles would not enforce them, and earlier controllers
+would fail the calls that carry one."""
 
 FEATURES_BY_VERSION: Final = {
     6: "manual replica assignments, replication factors, per-broker settings, client metrics subscriptions",
@@ -75,7 +78,7 @@ FEATURES_BY_VERSION: Final = {
     "less CPU time for small batches; raylog.table.json and raylog.table.siblings",
     16: "restarts of hung gateways and controllers, and other brokers for their clients; the standby controller, "
     "with which a cluster survives the loss of the head's zone; raylog.table.column.names; full responses for share "
-    "consumers that get records again",
+    "consumers that get records again; quotas for request time, connections and partition changes",
 }
 """The features that each metadata version introduces."""
 

@@ -15,6 +15,7 @@ from enum import StrEnum
 from typing import Final, NamedTuple
 
 from raylog.model.ids import TopicId, TopicPartition
+from raylog.model.sent import sent
 
 LINK: Final = "raylog.link"
 """The topic setting that names the topic's link. Leaders and gateways receive it with the other settings, and leaders
@@ -35,6 +36,7 @@ ONLY_NEW: Final = -2
 """Special values of ``Link.start_ms``."""
 
 
+@sent()
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Link:
     name: str
@@ -67,6 +69,8 @@ class Link:
     promoted again."""
     is_given_up: bool = False
     """Whether topics were force-promoted. Groups then migrate without further requests to the source."""
+    all_quotas: bool = False
+    """Whether to replicate all client quotas, and not only byte rates."""
 
 
 class When(StrEnum):

@@ -202,6 +202,19 @@ def with_correlation_id(frame: Buffer, correlation_id: int, *, request: bool) ->
     return [head + frame[start:]] if len(frame) <= _JOIN_BYTES else [head, memoryview(frame)[start:]]
 
 
+def with_throttle_time(api_key: int, api_version: int, frame: Buffer, throttle_ms: int) -> Buffer | None:
+    """Set a response's throttle time without decoding it, or return None if that field is not the first one. A version
+    without the field is returned unchanged."""
+    codec = _response_codec(api_key, api_version)
+    names = list(cast(Any, codec.schema).__dataclass_fields__)
+    if "throttle_time" not in names:
+        return frame
+    if next(name for name in names if not name.startswith("__")) != "throttle_time":
+        return None
+    start = _response_body_start(codec, frame)
+    return b"".join((frame[:start], _I32.pack(throttle_ms), frame[start + _I32.size :]))
+
+
 def request_schema(api_key: int, api_version: int) -> type[Payload]:
     """Return a version's request class. Raises InvalidError if there is no such version."""
     return _request_codec(api_key, api_version).schema

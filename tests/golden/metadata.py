@@ -190,6 +190,12 @@ EVERY_RECORD: list[Record] = [
     ),
 ]
 
+ALL_QUOTAS: list[Record] = [
+    ClientQuotasSet(entity=(("user", "etl"),), quotas={"request_percentage": 12.5, "controller_mutation_rate": 0.5}),
+    ClientQuotasSet(entity=(("ip", "192.0.2.1"),), quotas={"connection_creation_rate": 20.0}),
+    LinkConfigured(name="legacy", bootstrap="kafka-1:9092", settings={}, topics=(".*",), all_quotas=True),
+]
+
 
 def _newer(key: str) -> dict[str, Callable[[bytes], bytes]]:
     return {
@@ -256,6 +262,14 @@ METADATA = [
         read=_slot_records,
         value=EVERY_RECORD,
         write=lambda: slot(SlotKind.APPEND, SLOT, b"", encode_records(EVERY_RECORD)),
+        newer=_newer(SLOT_KEY),
+    ),
+    Golden(
+        file="metadata-quotas-v16.bin",
+        section="Metadata records",
+        read=_slot_records,
+        value=ALL_QUOTAS,
+        write=lambda: slot(SlotKind.APPEND, SLOT, b"", encode_records(ALL_QUOTAS)),
         newer=_newer(SLOT_KEY),
     ),
     Golden(

@@ -34,7 +34,7 @@ class ManualClock:
     def monotonic(self) -> float:
         return self.now_s
 
-    boottime = monotonic
+    boottime = cpu_time = monotonic
 
     async def sleep(self, seconds: float) -> None:
         self.now_s += seconds
@@ -110,6 +110,8 @@ class LoopClock:
 
     def boottime(self) -> float:
         return self._up_s + self.monotonic()
+
+    cpu_time = monotonic
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)

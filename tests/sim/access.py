@@ -16,8 +16,9 @@ from kio.schema.errors import ErrorCode
 from raylog.gateway.handlers import served_apis
 from raylog.lab.history.history import Part
 from raylog.model.acls import Acl, Resource
-from raylog.model.client_quotas import CLIENT_ID, QUOTA_KEYS, USER
+from raylog.model.client_quotas import BYTE_RATES, CLIENT_ID, REQUEST_TIME, USER
 from raylog.model.errors import RetryError
+from raylog.model.features import ALL_QUOTAS_SINCE
 from raylog.model.security import ITERATIONS, salted_password
 from raylog.protocol.error_codes import error_codes
 from raylog.protocol.messages import request_of
@@ -28,6 +29,8 @@ from tests.sim.clients import World
 from tests.sim.cluster import SimCluster
 from tests.sim.kafka import Api, Client, Gone
 
+_REQUEST_PERCENT = 0.25
+"""About 25 requests a second. A simulated request takes no CPU time, so only its estimated transfer counts."""
 _CREATE_ACLS, _DELETE_ACLS, _ALTER_QUOTAS, _ALTER_CREDENTIALS = Api(30, 3), Api(31, 3), Api(49, 1), Api(51, 0)
 _ACL_FIELDS = (
     "resource_type",
@@ -56,9 +59,10 @@ _NEVER_CREATED = "forbidden"
 def clients(cluster: SimCluster, world: World, client: Callable[[str], Client]) -> list["AclAdmin | QuotaAdmin"]:
     """Return the clients for the access control features of this run."""
     shape = cluster.shape.access
+    limits_requests = shape.has_request_quota and not cluster.shape.predates(ALL_QUOTAS_SINCE)
     return [
         *([AclAdmin(cluster, world, client("acl-admin"))] if shape.has_acls else []),
-        *([QuotaAdmin(world, client("quota-admin"))] if shape.has_quotas else []),
+        *([QuotaAdmin(world, client("quota-admin"), limits_requests=limits_requests)] if shape.has_quotas else []),
     ]
 
 
@@ -91,18 +95,22 @@ async def delete_acls(client: Client, acls: Iterable[Acl]) -> None:
 
 
 class QuotaAdmin:
-    """Sets, changes and finally removes byte-rate quotas that are low enough to throttle the workload."""
+    """Sets, changes and finally removes quotas that are low enough to throttle the workload."""
 
-    def __init__(self, world: World, client: Client) -> None:
+    def __init__(self, world: World, client: Client, *, limits_requests: bool) -> None:
         self._world = world
         self._client = client
+        self._limits_requests = limits_requests
         self._entity = [{"entity_type": client.rng.choice((USER, CLIENT_ID)), "entity_name": None}]
 
     async def run(self) -> None:
         while not self._world.is_over:
-            await self._set({key: self._client.rng.choice((None, 2_000.0, 10_000.0)) for key in QUOTA_KEYS})
+            rates = {key: self._client.rng.choice((None, 2_000.0, 10_000.0)) for key in BYTE_RATES}
+            if self._limits_requests:
+                rates[REQUEST_TIME] = None if all(rates.values()) else _REQUEST_PERCENT
+            await self._set(rates)
             await self._client.rest(3.0)
-        await self._set(dict.fromkeys(QUOTA_KEYS))
+        await self._set(dict.fromkeys((*BYTE_RATES, REQUEST_TIME) if self._limits_requests else BYTE_RATES))
 
     async def _set(self, rates: dict[str, float | None]) -> None:
         ops = [{"key": key, "value": rate or 0.0, "remove": rate is None} for key, rate in rates.items()]

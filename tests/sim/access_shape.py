@@ -1,6 +1,6 @@
 """The access control features of a simulated cluster: ACLs, authentication and quotas."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from random import Random
 
 from raylog.model.config import HostPort
@@ -22,17 +22,20 @@ class AccessShape:
     """Whether gateways have a second listener, which requires SCRAM. ACLs are then enforced from the start."""
     session_ms_max: int = 0
     has_quotas: bool = False
+    has_request_quota: bool = False
+    """Whether those quotas include ``request_percentage``, unless the run starts at a metadata version without it."""
 
     @classmethod
     def drawn(cls, seed: str) -> "AccessShape":
         rng = Random(f"{seed}/access")
         has_acls = rng.random() < 0.3
-        return cls(
+        shape = cls(
             has_acls=has_acls,
             has_sasl=has_acls and rng.random() < 0.5,
             session_ms_max=rng.choice((0, 1_500)),
             has_quotas=rng.random() < 0.2,
         )
+        return replace(shape, has_request_quota=shape.has_quotas and Random(f"{seed}/request quota").random() < 0.25)
 
     @property
     def broker_configs(self) -> dict[str, str]:

@@ -206,6 +206,23 @@ def test_quotas_are_set_listed_and_removed(cli: Cli) -> None:
 
 
 @pytest.mark.long
+def test_request_mutation_and_connection_quotas_are_set_and_removed(cli: Cli) -> None:
+    cli("quotas", "set", "--client-id", "etl", "--cpu", "12.5%", "--mutations", "0.5")
+    cli("quotas", "set", "--ip", "192.0.2.1", "--connections", "20")
+    assert json.loads(cli("quotas", "list", "--json")) == [
+        {"entity": {"client-id": "etl"}, "quotas": {"request_percentage": 12.5, "controller_mutation_rate": 0.5}},
+        {"entity": {"ip": "192.0.2.1"}, "quotas": {"connection_creation_rate": 20}},
+    ]
+    cli("quotas", "set", "--client-id", "etl", "--cpu", "none", "--mutations", "none")
+    cli("quotas", "set", "--ip", "192.0.2.1", "--connections", "none")
+    assert json.loads(cli("quotas", "list", "--json")) == []
+    assert "--connections alone" in cli("quotas", "set", "--client-id", "etl", "--connections", "1", fails=True)
+    assert "--connections alone" in cli("quotas", "set", "--ip", "192.0.2.1", "--cpu", "1", fails=True)
+    assert "not a valid IP address" in cli("quotas", "set", "--ip", "host", "--connections", "1", fails=True)
+    assert "specify a number" in cli("quotas", "set", "--default", "--cpu", "half", fails=True)
+
+
+@pytest.mark.long
 def test_open_transactions_are_shown_and_aborted(cli: Cli, shared_cluster: Any) -> None:
     from confluent_kafka import KafkaException, Producer
 

@@ -289,7 +289,10 @@ def test_quotas_are_set_and_removed(browser: Browser) -> None:
     browser.ask("POST", "/quotas", {"entity": etl, "produce": "10MiB", "consume": ""})
     assert browser.ask("GET", "/quotas") == [{"entity": etl, "produce": 10 << 20, "consume": None}]
     assert "'fast'" in browser.ask("POST", "/quotas", {"entity": etl, "produce": "fast"}, fails=400)
-    browser.ask("POST", "/quotas", {"entity": etl, "produce": "", "consume": ""})
+    browser.ask("POST", "/quotas", {"entity": etl, "cpu": "12.5", "mutations": "3"})
+    browser.ask("POST", "/quotas", {"entity": etl, "mutations": ""})
+    assert browser.ask("GET", "/quotas") == [{"entity": etl, "produce": None, "consume": None, "cpu": 12.5}]
+    browser.ask("POST", "/quotas", {"entity": etl, "produce": "", "consume": "", "cpu": ""})
     assert browser.ask("GET", "/quotas") == []
 
 

@@ -310,6 +310,7 @@ def _link(name: str, text: str | None) -> Link:
         start_ms=details.get("start_ms", int, -1),
         bytes_per_s=details.get("bytes_per_s", int, 0),
         ignored=details.texts("ignored"),
+        all_quotas=details.get("all_quotas", bool, False),
     )
 
 

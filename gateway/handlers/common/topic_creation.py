@@ -13,6 +13,7 @@ from kio.schema.errors import ErrorCode
 
 from raylog.gateway.context import RequestContext
 from raylog.model.admin import LEADER_WAIT_MS_MAX, NewTopic
+from raylog.model.client_quotas import MUTATIONS, MutationQuota
 from raylog.model.errors import RetryError
 from raylog.model.routing import RoutingTable
 
@@ -64,6 +65,13 @@ def _for_all(names: Iterable[str], holds: Callable[[RoutingTable, str], bool]) -
     return check
 
 
+def mutation_quota(context: RequestContext, *, is_strict: bool) -> MutationQuota | None:
+    """Return the client's quota of partition changes, for the controller to enforce, or None if it has none."""
+    table = context.routes.index.quotas.get(MUTATIONS)
+    quota = None if table is None else table.find(context.client.user, context.client_id)
+    return None if quota is None else MutationQuota(subject=quota.subject, rate=quota.rate, is_strict=is_strict)
+
+
 _BEING_CREATED: Final = ErrorCode.leader_not_available
 _CLIENT_CODES: Final[Mapping[int, ErrorCode]] = {
     ErrorCode.none: _BEING_CREATED,
@@ -72,7 +80,9 @@ _CLIENT_CODES: Final[Mapping[int, ErrorCode]] = {
 }
 
 
-async def create_topics(context: RequestContext, names: Sequence[str]) -> dict[str, ErrorCode]:
+async def create_topics(
+    context: RequestContext, names: Sequence[str], quota: MutationQuota | None = None
+) -> dict[str, ErrorCode]:
     """Auto-create topics, and wait a few seconds at most for their partitions to have leaders.
 
     Return an error code for every topic, which the caller should send only if the topic is still not in the routing
@@ -84,7 +94,7 @@ async def create_topics(context: RequestContext, names: Sequence[str]) -> dict[s
     until_s = context.services.clock.monotonic() + LEADER_WAIT_MS_MAX / 1000
     try:
         new = [NewTopic(name=name) for name in names]
-        create = partial(context.services.controller.create_topics, new, timeout_ms=LEADER_WAIT_MS_MAX)
+        create = partial(context.services.controller.create_topics, new, timeout_ms=LEADER_WAIT_MS_MAX, quota=quota)
         results = await context.services.audit.auto_create(context, names, create)
         codes = {one.name: _CLIENT_CODES.get(one.error_code, ErrorCode.unknown_topic_or_partition) for one in results}
         await wait_for_leaders(context, {name: 1 for name, code in codes.items() if code is _BEING_CREATED}, until_s)

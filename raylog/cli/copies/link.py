@@ -59,6 +59,10 @@ _SENTENCES_MAX = 20
 _GROUPS_S_MAX = 10.0
 """How long to wait for consumer groups to move between clusters after a promotion or failback. This is enough for any
 group that nothing blocks."""
+_ALL_QUOTAS_HELP = (
+    "Also replicate the source's request, connection and mutation quotas. Values that were tuned for Kafka can "
+    "throttle clients here."
+)
 
 
 @link.command()
@@ -108,12 +112,13 @@ def create(
             "'none', replication is unlimited.",
         ),
     ] = None,
+    all_quotas: Annotated[bool, typer.Option("--all-quotas", help=_ALL_QUOTAS_HELP)] = False,
     json: Json = False,
 ) -> None:
     """Create a link that replicates topics from a source Kafka cluster.
 
     The source cluster owns the topics until you promote them. The link automatically picks up new partitions, and new
-    topics that match --topics. It also replicates topic settings, ACLs and client quotas.
+    topics that match --topics. It also replicates topic settings, ACLs and byte-rate quotas.
     """
     details = {
         "bootstrap": source,
@@ -121,6 +126,7 @@ def create(
         "topics": topics or [".*"],
         "start_ms": _start_ms(start),
         "bytes_per_s": _rate(rate),
+        "all_quotas": all_quotas,
     }
     order_link(cluster, name, "create", details)
     show_links(links_of(cluster, name), json=json)
@@ -182,9 +188,17 @@ def alter(
             "does not recreate a deleted copy. Repeatable.",
         ),
     ] = None,
+    all_quotas: Annotated[
+        bool | None,
+        typer.Option(
+            "--all-quotas/--no-all-quotas",
+            help=f"{_ALL_QUOTAS_HELP} If omitted, the choice is unchanged.",
+            show_default=False,
+        ),
+    ] = None,
     json: Json = False,
 ) -> None:
-    """Change a link's source address, topic patterns, client properties or rate limit.
+    """Change a link's source address, topic patterns, client properties, rate limit or choice of quotas.
 
     Omitted options keep their current values. Topics that are already linked stay linked.
     """
@@ -195,6 +209,7 @@ def alter(
         "topics": topics or present["patterns"],
         "ignored": [topic for topic in present["ignored"] if topic not in (again or ())],
         "bytes_per_s": present["bytes_per_s"] if rate is None else _rate(rate),
+        "all_quotas": present.get("all_quotas", False) if all_quotas is None else all_quotas,
     }
     order_link(cluster, name, "alter", details)
     show_links(links_of(cluster, name), json=json)

@@ -92,7 +92,7 @@ class VirtualClock:
     """The ``Clock`` of the running loop, whose wall clock now shows ``wall_ms``."""
 
     def __init__(self, wall_ms: int) -> None:
-        self.monotonic = self.boottime = asyncio.get_running_loop().time
+        self.monotonic = self.boottime = self.cpu_time = asyncio.get_running_loop().time
         self._offset_ms = wall_ms - round(self.monotonic() * 1000)
 
     def wall_ms(self) -> int:

@@ -32,6 +32,10 @@ class Clock(Protocol):
         """Return monotonic time in seconds including system suspend, for measuring how long the process was paused."""
         ...
 
+    def cpu_time(self) -> float:
+        """Return the CPU time of the calling thread in seconds, for measuring work."""
+        ...
+
     async def sleep(self, seconds: float) -> None: ...
 
 
@@ -43,6 +47,8 @@ class SystemClock:
 
     monotonic = staticmethod(time.monotonic)
     """Bound directly, without a wrapper, because it is called several times per request."""
+
+    cpu_time = staticmethod(time.thread_time)
 
     def boottime(self) -> float:
         return time.clock_gettime(system.BOOT_CLOCK)

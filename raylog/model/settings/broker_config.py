@@ -28,6 +28,8 @@ class BrokerConfig:
     auto_create_topics_enable: bool
     auto_leader_rebalance_enable: bool
     connections_max_reauth_ms: int
+    controller_quota_window_num: int
+    controller_quota_window_size_seconds: int
     default_replication_factor: int
     delete_topic_enable: bool
     leader_imbalance_check_interval_seconds: int

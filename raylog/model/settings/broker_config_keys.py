@@ -78,7 +78,7 @@ def _at_start(
     check: Callable[[Any], str | None] | None = None,
     effect: Effect = Effect.ACTS,
 ) -> ConfigKey:
-    """Define a security setting, which only the configuration file can set."""
+    """Define a setting that only the configuration file can set."""
     return _key(name, type_, default, doc, effect, check, dynamic=False, at_start=True)
 
 
@@ -360,7 +360,12 @@ BROKER_CONFIGS: Final = table(
          "wins. A zone in client.id or client.rack takes precedence.", check=subnets_error),
     _key("quota.window.num", _I, 11,
          "The number of quota windows whose allowance a client may use in a single burst.", check=at_least(1)),
-    _key("quota.window.size.seconds", _I, 1, "The length of a quota window.", check=at_least(1)),
+    _key("quota.window.size.seconds", _I, 1,
+         "The length of a quota window, and the longest delay by a request or connection quota.", check=at_least(1)),
+    _at_start("controller.quota.window.num", _I, 11, "Like quota.window.num, for controller_mutation_rate.",
+              at_least(1)),
+    _at_start("controller.quota.window.size.seconds", _I, 1, "The length of a window of controller_mutation_rate.",
+              at_least(1)),
     _at_start(SUPER_USERS, _S, "",
               "Users who are allowed every operation, as in 'User:alice;User:bob'. The user in RAYLOG_ADMIN is always "
               "a super user."),

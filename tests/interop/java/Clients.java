@@ -352,7 +352,7 @@ public class Clients {
             check(admin.describeClientQuotas(any).entities().get().keySet().equals(Set.of(mine, others)), "all");
             var one = ClientQuotaFilter.containsOnly(List.of(ClientQuotaFilterComponent.ofEntity(ClientQuotaEntity.CLIENT_ID, "java-quotas")));
             check(admin.describeClientQuotas(one).entities().get().equals(Map.of(mine, Map.of("producer_byte_rate", 5e6))), "one");
-            expect(InvalidRequestException.class, admin.alterClientQuotas(List.of(alteration(mine, "request_percentage", 5.0))).all());
+            expect(InvalidRequestException.class, admin.alterClientQuotas(List.of(alteration(mine, "connection_creation_rate", 5.0))).all());
             alterQuota(admin, mine, "producer_byte_rate", null);
             alterQuota(admin, others, "consumer_byte_rate", null);
             check(admin.describeClientQuotas(ClientQuotaFilter.all()).entities().get().isEmpty(), "none");

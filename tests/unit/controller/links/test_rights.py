@@ -1,5 +1,6 @@
 """Which ACLs and client quotas of a source come along, and what happens when they change on either side."""
 
+from dataclasses import replace
 from uuid import UUID
 
 import pytest
@@ -103,7 +104,19 @@ def test_quotas_come_along_by_their_changes(state):
     assert ALICE not in state.client_quotas
 
 
-def test_what_raylog_does_not_have_is_named(state):
+def test_quotas_other_than_byte_rates_are_replicated_only_on_request(state):
+    address = (("ip", "10.0.0.1"),)
+    rates = {"producer_byte_rate": 5.0, "request_percentage": 50.0, "controller_mutation_rate": 2.0}
+    quotas = {ALICE: rates, address: {"connection_creation_rate": 9.0}}
+    for all_quotas in (False, True, False):
+        state.apply(LinkConfigured.of(replace(state.links["old"], all_quotas=all_quotas)))
+        assert ("--all-quotas" in follow(state, [], quotas)) != all_quotas
+        here = {entity: each.values for entity, each in state.client_quotas.items()}
+        assert here == (quotas if all_quotas else {ALICE: {"producer_byte_rate": 5.0}})
+
+
+def test_what_is_not_replicated_is_named(state):
     notes = follow(state, [], {ALICE: {"request_percentage": 50.0}}, users=("alice",))
-    assert "Raylog has no quota 'request_percentage'" in notes
+    assert "request_percentage are not replicated" in notes
+    assert not state.client_quotas
     assert "if this cluster requires authentication, run 'raylog users set' for alice" in notes

@@ -1,25 +1,32 @@
 """Client quotas at the gateway: the rate that a client gets, its throttle time, and isolation from other clients."""
 
 import asyncio
+import sys
 from dataclasses import replace
 from datetime import timedelta
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 from kio.schema.errors import ErrorCode
 
 from raylog.gateway.clients.quotas import QuotaShares, QuotaUsage
+from raylog.gateway.clients.request_cost import Timed
 from raylog.gateway.leaders.routing import RouteIndex
 from raylog.model.client_quotas import ClientQuotas
+from raylog.model.config import HostPort
 from raylog.model.routing import EMPTY_ROUTING_TABLE
 from raylog.model.runtime.clock import SystemClock
 from raylog.model.runtime.logs import role_logger
+from raylog.protocol.messages import request_of
+from raylog.protocol.transport.knock import is_serving
 from raylog.protocol.wire import encode_request
 from tests.harness.clocks import ManualClock
 from tests.unit.gateway.fetch.test_fetch import Log, batch, fetch, records_of
 from tests.unit.gateway.handlers.test_produce import BATCH, log, produce, results
 
 PRODUCE, CONSUME = "producer_byte_rate", "consumer_byte_rate"
+CPU = "request_percentage"
 WINDOW_S = 11
 EACH = (("client-id", None),)
 
@@ -29,6 +36,11 @@ def book(clock, entity=EACH, **quotas):
     return QuotaUsage(SimpleNamespace(index=RouteIndex(table)), clock)
 
 
+def charge(usage, key, user, client_id, amount):
+    quota = usage._routes.index.quotas[key].find(user, client_id)
+    return usage.charge_cpu(quota, amount) if key == CPU else usage.charge_bytes(quota, amount)
+
+
 @pytest.mark.parametrize("size_bytes", [70, 700, 50_000])
 def test_a_client_that_honours_throttling_gets_its_rate_plus_a_burst_of_one_window(size_bytes):
     clock = ManualClock()
@@ -36,7 +48,7 @@ def test_a_client_that_honours_throttling_gets_its_rate_plus_a_burst_of_one_wind
     had_bytes = waited_s = 0
     while waited_s < 600:
         had_bytes += size_bytes
-        throttle_s = quotas.charge(PRODUCE, "u", "c", size_bytes)
+        throttle_s = charge(quotas, PRODUCE, "u", "c", size_bytes)
         clock.now_s += throttle_s
         waited_s += throttle_s
     assert had_bytes == pytest.approx(1000 * (waited_s + WINDOW_S), abs=size_bytes)
@@ -46,15 +58,15 @@ def test_a_client_within_its_quota_never_waits():
     clock = ManualClock()
     quotas = book(clock, producer_byte_rate=1000.0)
     for _ in range(1000):
-        assert quotas.charge(PRODUCE, "u", "c", 999) == 0
+        assert charge(quotas, PRODUCE, "u", "c", 999) == 0
         clock.now_s += 1
 
 
 def test_produce_and_consume_usage_is_counted_separately_for_each_client():
     quotas = book(ManualClock(), producer_byte_rate=100.0, consumer_byte_rate=200.0)
-    assert quotas.charge(PRODUCE, "u", "a", 100 * WINDOW_S + 100) == pytest.approx(1)
-    assert quotas.charge(CONSUME, "u", "a", 200 * WINDOW_S + 400) == pytest.approx(2)
-    assert quotas.charge(PRODUCE, "u", "b", 100) == 0
+    assert charge(quotas, PRODUCE, "u", "a", 100 * WINDOW_S + 100) == pytest.approx(1)
+    assert charge(quotas, CONSUME, "u", "a", 200 * WINDOW_S + 400) == pytest.approx(2)
+    assert charge(quotas, PRODUCE, "u", "b", 100) == 0
 
 
 @pytest.mark.long
@@ -62,17 +74,17 @@ def test_long_idle_clients_are_forgotten():
     clock = ManualClock()
     quotas = book(clock, producer_byte_rate=1000.0)
     for number in range(100_000):
-        quotas.charge(PRODUCE, "u", str(number), 1000)
+        charge(quotas, PRODUCE, "u", str(number), 1000)
         clock.now_s += 0.1
-    assert len(quotas._paid_at_s) <= 1001
+    assert len(quotas._ledger) <= 1001
 
 
 def test_the_throttle_time_is_capped_at_an_hour_but_the_debt_remains():
     clock = ManualClock()
     quotas = book(clock, producer_byte_rate=1.0)
-    assert quotas.charge(PRODUCE, "u", "c", 10**9) == 3600
+    assert charge(quotas, PRODUCE, "u", "c", 10**9) == 3600
     clock.now_s += 3600
-    assert quotas.charge(PRODUCE, "u", "c", 1) == 3600
+    assert charge(quotas, PRODUCE, "u", "c", 1) == 3600
 
 
 def test_a_fetch_response_is_limited_to_one_window_of_quota():
@@ -80,6 +92,44 @@ def test_a_fetch_response_is_limited_to_one_window_of_quota():
     assert quotas.answer_bytes_max("u", "c", 10**6) == 1000 * WINDOW_S
     assert quotas.answer_bytes_max("u", "c", 50) == 50
     assert quotas.answer_bytes_max("u", "other", 10**6) == 10**6
+
+
+@pytest.mark.parametrize("cpu_s", [0.001, 0.05])
+def test_a_flood_gets_its_share_of_a_core_plus_a_burst_of_one_window(cpu_s):
+    clock = ManualClock()
+    quotas, began_s, used_s = book(clock, request_percentage=10.0), clock.now_s, 0.0
+    while clock.now_s < began_s + 60:
+        used_s += cpu_s
+        clock.now_s += cpu_s + charge(quotas, CPU, "u", "c", cpu_s)
+    assert used_s == pytest.approx(0.1 * (60 + WINDOW_S), abs=0.06)
+
+
+def test_a_request_quota_delays_by_at_most_a_second_and_forgets_old_debt():
+    clock = ManualClock()
+    quotas = book(clock, request_percentage=0.001)
+    assert charge(quotas, CPU, "u", "c", 100) == 1
+    clock.now_s += WINDOW_S + 1
+    assert charge(quotas, CPU, "u", "c", 0) == 0
+
+
+def test_connections_beyond_a_burst_wait_for_their_turn_or_are_dropped_without_being_counted():
+    clock = ManualClock()
+    quotas = book(clock, (("ip", None),), connection_creation_rate=2.0)
+    assert {quotas.admit("10.0.0.1") for _ in range(2 * WINDOW_S)} == {(0, True)}
+    assert [quotas.admit("10.0.0.1") for _ in range(100)] == [(0.5, True), (1, True), *[(1, False)] * 98]
+    assert quotas.admit("10.0.0.2") == (0, True)
+    clock.now_s += 1.5
+    assert quotas.admit("10.0.0.1") == (0, True)
+
+
+def test_a_client_that_opens_one_connection_at_a_time_is_never_dropped():
+    clock = ManualClock()
+    quotas, began_s = book(clock, (("ip", None),), connection_creation_rate=1.0), clock.now_s
+    for _ in range(100):
+        delay_s, is_accepted = quotas.admit("10.0.0.1")
+        assert is_accepted
+        clock.now_s += max(0, delay_s - 0.001)  # a timer may fire early
+    assert clock.now_s - began_s == pytest.approx(100 - WINDOW_S, abs=0.01)
 
 
 @pytest.mark.long
@@ -94,11 +144,11 @@ async def test_usage_at_another_gateway_of_the_same_broker_counts(tmp_path):
         for own, (port, index) in zip(books, places, strict=True)
     ]
     try:
-        while books[1].charge(PRODUCE, "u", "c", 0) < 100:
+        while charge(books[1], PRODUCE, "u", "c", 0) < 100:
             assert not any(share.done() for share in shares)
-            books[0].charge(PRODUCE, "u", "c", 100)
+            charge(books[0], PRODUCE, "u", "c", 100)
             await asyncio.sleep(0.01)
-        assert books[2].charge(PRODUCE, "u", "c", 0) == 0, "another broker counts for itself"
+        assert charge(books[2], PRODUCE, "u", "c", 0) == 0, "another broker counts for itself"
     finally:
         for share in shares:
             share.cancel()
@@ -194,3 +244,118 @@ async def test_a_consumer_over_its_quota_is_throttled(world):
     assert records_of(answer) == {("t", 0): batch(0, size=2000)}
     assert timedelta(seconds=9) < answer.throttle_time < timedelta(seconds=11)
     assert leader.requests[0].max_bytes == 100 * WINDOW_S
+
+
+async def set_long_window(world, entity, **quotas):
+    """Set quotas whose delays, once they are exceeded, outlast the test."""
+    configs = {"quota.window.num": "1", "quota.window.size.seconds": "3600"}
+    world.controller.publish(client_quotas=(ClientQuotas(entity=entity, values=quotas),), broker_configs=configs)
+    await world.settled()
+
+
+TINY = 1e-12
+"""A request quota that any request exceeds."""
+METADATA = request_of(3, 7, topics=None, allow_auto_topic_creation=False)
+
+
+@pytest.mark.parametrize(
+    "asked",
+    [
+        METADATA,
+        request_of(18, 3, client_software_name="a", client_software_version="1"),
+        produce({("t", 0): BATCH}),
+        fetch({("u", 0): 0}),
+        request_of(16, 3),
+    ],
+    ids=lambda request: type(request).__name__,
+)
+async def test_a_client_over_its_request_quota_is_throttled_and_its_pipelined_requests_wait(world, asked):
+    await world.leader(1, log(100))
+    await world.topic("t", [1])
+    eager, other = await world.client(), await world.client()
+    eager.client_id = "eager"
+    expected = await eager.ask(asked)
+    await set_long_window(world, (("client-id", "eager"),), request_percentage=TINY)
+    eager.send(asked, *[produce({("t", 0): BATCH})] * 10)
+    _, answer = await eager.receive()
+    assert answer.throttle_time > timedelta(minutes=30)
+    if asked.__api_key__:
+        assert replace(answer, throttle_time=expected.throttle_time) == expected
+    for _ in range(10):
+        assert (await other.ask(produce({("t", 0): BATCH}))).throttle_time == timedelta(0)
+    assert len(world.leaders[1].requests) == 10 + (0 if asked.__api_key__ else 2)
+
+
+@pytest.mark.parametrize(
+    "asked", [request_of(3, 1, topics=None), request_of(18, 0), request_of(17, 1, mechanism="PLAIN")]
+)
+async def test_a_response_without_a_throttle_time_is_sent_unchanged(world, asked):
+    client = await world.client()
+    expected = await client.ask(asked)
+    await set_long_window(world, EACH, request_percentage=TINY)
+    assert await client.ask(asked) == expected
+    (connection,) = world.gateway._server._connections
+    assert not connection.is_reading
+
+
+async def test_a_request_quota_exempts_produce_requests_with_acks_0(world):
+    leader = await world.leader(1, lambda head, request: None)
+    await world.topic("t", [1])
+    await set_long_window(world, EACH, request_percentage=TINY)
+    (await world.client()).send(*[produce({("t", 0): BATCH}, acks=0)] * 5)
+    await leader.received(5)
+
+
+async def test_the_quota_follows_each_request_s_client_id(world):
+    await set_long_window(world, (("client-id", "eager"),), request_percentage=TINY)
+    client = await world.client()
+    assert (await client.ask(METADATA)).throttle_time == timedelta(0)
+    client.client_id = "eager"
+    assert (await client.ask(METADATA)).throttle_time > timedelta(0)
+
+
+async def test_the_cpu_time_of_a_handler_s_later_steps_counts():
+    clock, steps_s = ManualClock(), []
+
+    async def handler():
+        clock.now_s += 1
+        await asyncio.sleep(0)
+        clock.now_s += 2
+
+    task = asyncio.create_task(Timed(handler(), clock, lambda began_s: steps_s.append(clock.now_s - began_s)))
+    await asyncio.sleep(0)
+    clock.now_s += 100  # other clients' work
+    await task
+    assert steps_s == [1, 2]
+
+
+async def test_a_client_without_quotas_runs_no_quota_code_although_other_clients_have_them(world):
+    await world.leader(1, log(100))
+    await world.topic("t", [1])
+    limits = dict.fromkeys((PRODUCE, CONSUME, CPU, "controller_mutation_rate"), 1.0)
+    await set_quotas(world, (("client-id", "eager"),), **limits)
+    client, called = await world.client(), set()
+    await client.ask(METADATA)
+
+    def note(frame, event, function):
+        called.add(function.__name__ if event == "c_call" else Path(frame.f_code.co_filename).name)
+
+    sys.setprofile(note)
+    try:
+        for request in (METADATA, *[produce({("t", 0): BATCH})] * 2, fetch({("u", 0): 0})):
+            await client.ask(request)
+    finally:
+        sys.setprofile(None)
+    assert "connection.py" in called
+    assert not called & {"throttling.py", "quotas.py", "client_quotas.py", "request_cost.py", "thread_time"}
+
+
+async def test_a_connection_beyond_its_quota_waits_but_a_probe_for_a_hung_gateway_gets_its_reaction(world):
+    await set_long_window(world, (("ip", "127.0.0.1"),), connection_creation_rate=1.0)
+    assert await (await world.client()).ask(METADATA)
+    world.gateway._server.quotas.pay(("connection_creation_rate", ("127.0.0.1", "")), 5000)
+    waiting = await world.client()
+    waiting.send(METADATA)
+    assert await is_serving(HostPort(host="127.0.0.1", port=world.gateway.port), 600)
+    assert len(world.gateway._server._connections) == 1
+    assert not waiting.reader.at_eof()

@@ -157,7 +157,7 @@ class Controller:
         return {"alpha": [1]}
 
     async def create_topics(
-        self, topics: Sequence[NewTopic], *, validate_only: bool = False, timeout_ms: int = 30_000
+        self, topics: Sequence[NewTopic], *, validate_only: bool = False, timeout_ms: int = 30_000, quota: Any = None
     ) -> list[TopicResult]:
         self._note("create_topics", (list(topics), validate_only, timeout_ms))
         results = []
@@ -181,7 +181,9 @@ class Controller:
             )
         return results
 
-    async def delete_topics(self, topics: Sequence[TopicSelector], *, timeout_ms: int = 30_000) -> list[TopicResult]:
+    async def delete_topics(
+        self, topics: Sequence[TopicSelector], *, timeout_ms: int = 30_000, quota: Any = None
+    ) -> list[TopicResult]:
         self._note("delete_topics", list(topics))
         results = []
         for selector in topics:
@@ -203,7 +205,13 @@ class Controller:
         return results
 
     async def create_partitions(
-        self, counts: dict[str, int], *, assignments: Any = None, validate_only: bool = False, timeout_ms: int = 30_000
+        self,
+        counts: dict[str, int],
+        *,
+        assignments: Any = None,
+        validate_only: bool = False,
+        timeout_ms: int = 30_000,
+        quota: Any = None,
     ) -> list[TopicResult]:
         self._note("create_partitions", (counts, assignments, validate_only))
         results = []

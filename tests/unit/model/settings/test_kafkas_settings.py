@@ -157,6 +157,8 @@ broker.id INT
 broker.rack STRING
 connections.max.idle.ms LONG
 connections.max.reauth.ms LONG
+controller.quota.window.num INT 1..
+controller.quota.window.size.seconds INT 1..
 default.replication.factor INT 1..
 delete.topic.enable BOOLEAN
 fetch.max.bytes INT

@@ -8,7 +8,7 @@ from ipaddress import ip_address, ip_network
 import pytest
 import uvloop
 
-from raylog.gateway.clients.proxy_server import ProxyServer
+from raylog.gateway.clients.acceptor import Acceptor
 from raylog.model.limits.gateway import GatewayLimits
 from tests.harness.clocks import everybody_runs
 
@@ -58,14 +58,15 @@ class Port(AsyncExitStack):
         self.served, self.refused = asyncio.Queue(), asyncio.Queue()
         self.listening = socket.create_server(("127.0.0.1", 0))
         self.listening.setblocking(False)
-        self.server = ProxyServer(
+        self.server = Acceptor(
             self.listening,
             [ip_network("2001:db8::/32"), ip_network(source)],
             GatewayLimits(proxy_header_s_max=header_s, proxy_pending_max=pending_max),
-            serve=self._serve,
+            serve=lambda *accepted: self._serving.append(asyncio.create_task(self._serve(*accepted))),
             on_refused=lambda _, reason: self.refused.put_nowait(reason),
         )
-        self.push_async_callback(self.server.wait_closed)
+        self._serving: list[asyncio.Task[None]] = []
+        self.push_async_callback(lambda: asyncio.gather(*self._serving))
         self.callback(self.server.close)
 
     async def _serve(self, connection, client) -> None:

@@ -1,7 +1,8 @@
-"""Accepts connections on a listener that uses the PROXY protocol.
+"""Accepts connections on a listener that needs a client's address before any TLS handshake.
 
-The header precedes the TLS handshake, so it is read directly from the socket, and never past its last byte. The socket
-then gets an ordinary transport, and requests cost the same as on any other listener.
+That address decides whether a connection quota allows the handshake, and may come from a PROXY protocol header. The
+header is read directly from the socket, and never past its last byte. The socket then gets an ordinary transport, and
+requests cost the same as on any other listener.
 
 Only peers in the listener's trusted networks (``proxy_sources``) may state a client's address. Any other peer is served
 as a direct client. If it sends a PROXY header, that is rejected as an invalid request or TLS handshake.
@@ -9,8 +10,7 @@ as a direct client. If it sends a PROXY header, that is rejected as an invalid r
 
 import asyncio
 import socket
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from ipaddress import IPv4Network, IPv6Network, ip_address
 from typing import Final
@@ -19,7 +19,6 @@ from raylog.gateway.clients.proxy_header import client_address, missing_bytes
 from raylog.model.config import HostPort
 from raylog.model.errors import InvalidError
 from raylog.model.limits.gateway import GatewayLimits
-from raylog.model.runtime.tasks import start_background, wait_and_discard
 from raylog.model.text.hosts import java_host
 
 _ACCEPT_PAUSE_S: Final = 1.0
@@ -35,8 +34,8 @@ class _Pending:
     header: bytearray = field(default_factory=bytearray)
 
 
-class ProxyServer:
-    """Accepts connections, reads each client's address from the PROXY protocol header, and passes the socket on."""
+class Acceptor:
+    """Accepts connections, reads each client's address from any PROXY protocol header, and passes the socket on."""
 
     def __init__(
         self,
@@ -44,12 +43,12 @@ class ProxyServer:
         sources: Sequence[IPv4Network | IPv6Network],
         limits: GatewayLimits,
         *,
-        serve: Callable[[socket.socket, HostPort], Awaitable[object]],
+        serve: Callable[[socket.socket, HostPort], None],
         on_refused: Callable[[str, str], None],
     ) -> None:
         """Start accepting connections.
 
-        - ``serve`` takes ownership of a socket, and receives its client's address. It may raise OSError.
+        - ``serve`` takes ownership of a socket, and receives its client's address.
         - ``on_refused`` receives the peer of a rejected connection, and the reason.
         """
         self._listening = listening
@@ -59,12 +58,11 @@ class ProxyServer:
         self._on_refused = on_refused
         self._loop = asyncio.get_running_loop()
         self._pending: dict[socket.socket, _Pending] = {}
-        self._opening: set[asyncio.Task[None]] = set()
         self._is_closed = False
         self._resume_accepting()
 
     def close(self) -> None:
-        """Stop accepting, and drop the connections that are not being served yet. Idempotent."""
+        """Stop accepting, and drop the connections that have not been passed on. Idempotent."""
         if self._is_closed:
             return
         self._is_closed = True
@@ -72,11 +70,6 @@ class ProxyServer:
         self._listening.close()
         for connection in tuple(self._pending):
             self._drop(connection)
-        for task in self._opening:
-            self._loop.call_soon(task.cancel)  # a task that is cancelled before it starts would leak its socket
-
-    async def wait_closed(self) -> None:
-        await wait_and_discard(self._opening)
 
     def _resume_accepting(self) -> None:
         if not self._is_closed:
@@ -97,7 +90,7 @@ class ProxyServer:
         if any(ip_address(peer.host) in source for source in self._sources):
             self._expect_header(connection, peer)
         else:
-            self._hand_over(connection, peer)
+            self._serve(connection, peer)
 
     def _expect_header(self, connection: socket.socket, peer: HostPort) -> None:
         if len(self._pending) >= self._limits.proxy_pending_max:
@@ -122,7 +115,7 @@ class ProxyServer:
             self._drop(connection, str(error))
         else:
             self._forget(connection)
-            self._hand_over(connection, client or pending.peer)
+            self._serve(connection, client or pending.peer)
 
     def _forget(self, connection: socket.socket) -> None:
         self._pending.pop(connection).timeout.cancel()
@@ -133,15 +126,6 @@ class ProxyServer:
             self._on_refused(str(self._pending[connection].peer), reason)
         self._forget(connection)
         connection.close()
-
-    def _hand_over(self, connection: socket.socket, client: HostPort) -> None:
-        task = start_background(self._open(connection, client))
-        self._opening.add(task)
-        task.add_done_callback(self._opening.discard)
-
-    async def _open(self, connection: socket.socket, client: HostPort) -> None:
-        with suppress(OSError):  # as on other listeners, a failed TLS handshake only closes the connection
-            await self._serve(connection, client)
 
 
 def _receive_header(connection: socket.socket, header: bytearray) -> None:
