@@ -37,6 +37,8 @@ class Tls:
                     f"The client CA certificates in {security.client_ca} cannot be used ({error}): provide a readable "
                     "PEM file."
                 ) from error
+            # As in Java, every certificate in the file is a trust anchor, even an intermediate CA or a client's own.
+            self.context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
             self.context.verify_mode = (
                 ssl.CERT_OPTIONAL if security.is_client_certificate_optional else ssl.CERT_REQUIRED
             )

@@ -234,10 +234,24 @@ def test_a_changed_certificate_is_taken_and_a_broken_one_is_not(tmp_path):
     assert not tls.renew(), "it is told once"
 
 
-def _shown_certificate(tls, authority):
-    """What a client is shown, without a socket."""
+def test_an_intermediate_client_ca_admits_its_own_clients_but_no_others_of_its_root(tmp_path):
+    server, trusted, root = tmp_path / "server.pem", tmp_path / "trusted.pem", trustme.CA()
+    intermediate = root.create_child_ca()
+    issue(server, root)
+    intermediate.cert_pem.write_to_path(str(trusted))
+    tls = Tls(ListenerSecurity(certificate=str(server), client_ca=str(trusted)))
+    assert _shown_certificate(tls, root, intermediate.issue_cert("alice"))
+    for other in (root, root.create_child_ca()):
+        with pytest.raises(ssl.SSLCertVerificationError):
+            _shown_certificate(tls, root, other.issue_cert("alice"))
+
+
+def _shown_certificate(tls, authority, own=None):
+    """What a client is shown, without a socket. ``own`` is the client's certificate."""
     context = ssl.create_default_context()
     authority.configure_trust(context)
+    if own is not None:
+        own.configure_cert(context)
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     client = context.wrap_bio(to_client, to_server, server_hostname="localhost")
     server = tls.context.wrap_bio(to_server, to_client, server_side=True)
