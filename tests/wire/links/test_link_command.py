@@ -223,3 +223,12 @@ def consumed(bootstrap: str, topic: str, count: int) -> list[bytes]:
         values += [message.value() for message in consumer.consume(count, 1.0) if message.error() is None]
     consumer.close()
     return values
+
+
+@pytest.mark.long
+def test_the_choice_of_quotas_stays_until_it_is_changed(cli: Cli, orders: str) -> None:
+    for options, expected in (((), False), (("--all-quotas",), True), ((), True), (("--no-all-quotas",), False)):
+        cli("link", "alter", orders, *options)
+        assert f'"all_quotas": {json.dumps(expected)}' in json.dumps(
+            json.loads(cli("link", "status", orders, "--json"))
+        )
