@@ -33,7 +33,7 @@ from tests.kafka_suite.selection import matching, select, share_of
 from tests.kafka_suite.verdict import Verdict, judge
 from tests.kafka_suite.worker import ISOLATED
 
-_JOBS_PER_CPU = 3
+_JOBS_PER_CPU = 4
 """Most tests wait for most of their time."""
 _TURNS = 12
 _OBJECT_WAL_MODULES = ("clients", "Streams")

@@ -1,7 +1,7 @@
 """Runs Raylog's clusters for one JVM, without Ray. Requests and responses are lines of JSON on the standard streams.
 
 Raylog is patched in two ways. A broker gets the id that the test chose, although Raylog counts from 1. A listener
-without authentication may have a fixed user, in place of the test's ``principal.builder.class``.
+without authentication has a given user, in place of the test's ``principal.builder.class``.
 """
 
 import gc
@@ -26,7 +26,7 @@ from raylog.gateway.handlers import configs as gateway_configs
 from raylog.model.ids import broker_named
 from raylog.model.settings import broker_config
 from tests.kafka_suite.nodes import NodeCluster
-from tests.kafka_suite.settings import NotApplicableError, Settings, settings_for
+from tests.kafka_suite.settings import ADAPTER_LISTENER, ADAPTER_USER, NotApplicableError, Settings, settings_for
 
 _FREE_REQUESTS = {"raylog.price.writes.1000": "0", "raylog.price.reads.1000": "0"}
 """At these prices, even the smallest batch reaches a leader in another zone through the bucket."""
@@ -44,7 +44,10 @@ class Host:
             patch.object(module, "broker_named", lambda text: 0 if text == "0" else broker_named(text)).start()
 
     def handle(self, cluster: str, action: str, arguments: Mapping[str, Any]) -> object:
-        """Perform ``configure``, ``stop`` or a method of ``Nodes``."""
+        """Perform ``set_users``, ``configure``, ``stop`` or a method of ``Nodes``."""
+        if action == "set_users":
+            self._listener_users = {**arguments, ADAPTER_LISTENER: ADAPTER_USER}
+            return None
         if action == "configure":
             return self._configure(
                 cluster, settings_for(arguments["test"]), arguments["first_node"], arguments["brokers"]
@@ -60,7 +63,6 @@ class Host:
         """Start a cluster's controller, or restart it with new settings."""
         for rejection in settings.dropped:
             logging.warning("The adapter drops a setting: %s", rejection)
-        self._listener_users = settings.listener_users
         is_new = name not in self._clusters
         cluster = self._clusters[name] = self._new_cluster(settings) if is_new else self._clusters[name]
         # This also removes the test fixture's faster defaults.

@@ -1,5 +1,6 @@
 """Turns what a test has configured into Raylog's settings, with Raylog's own reader of ``server.properties``."""
 
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
@@ -13,8 +14,9 @@ from raylog.model.settings.server_properties import AUTHORIZER, translate
 
 FIRST_PORT = 22000
 """In the worker's own network."""
-_ADAPTER_LISTENER, _ADAPTER_USER = "ADAPTER", "adapter"
+ADAPTER_LISTENER, ADAPTER_USER = "ADAPTER", "adapter"
 
+_LISTENER_TOKEN_RULE = re.compile(r"^listener\.name\.\w+\.oauthbearer\.(?=sasl\.oauthbearer\.)")
 _SERVER_RULES = "RULE:^O=A server,.*/server/,RULE:^O=A .*,CN=super-user$/server/"
 _PLUGIN_EQUIVALENTS = {
     "kafka.api.SslEndToEndAuthorizationTest$TestPrincipalBuilder": {
@@ -39,7 +41,6 @@ class Settings:
     broker: dict[str, str]
     limits: Limits
     security: ListenerSecurity
-    listener_users: dict[str, str]
     credentials: list[list[CredentialAlteration]]
     dropped: list[str]
     """Raylog's explanation for each setting that it rejects."""
@@ -47,7 +48,7 @@ class Settings:
 
 def settings_for(test: Mapping[str, Any]) -> Settings:
     """Translate a ``ClusterSettings`` of the Java adapter. Raises NotApplicableError."""
-    translation = translate(_with_listeners(_without_plugins(test["properties"]), test["protocols"]))
+    translation = translate(_with_listeners(_migrated(test["properties"]), test["protocols"]))
     for rejection in translation.rejections:
         if "Java code" in rejection:
             raise NotApplicableError(f"broker plugin: {rejection.split()[0]}")
@@ -61,27 +62,27 @@ def settings_for(test: Mapping[str, Any]) -> Settings:
         broker=translation.broker,
         limits=Limits.from_mapping(translation.limits),
         security=security,
-        listener_users={**test["users"], _ADAPTER_LISTENER: _ADAPTER_USER},
         credentials=[*passwords, *([_scram(each)] for each in test["credentials"])],
         dropped=translation.rejections,
     )
 
 
-def _without_plugins(properties: Mapping[str, str]) -> dict[str, str]:
+def _migrated(properties: Mapping[str, str]) -> dict[str, str]:
+    """Follow the advice of Raylog's error messages: replace plugins, and make a listener's token rules cluster-wide."""
     settings: dict[str, str] = {}
     for name, value in properties.items():
-        settings |= _PLUGIN_EQUIVALENTS.get(value, {name: value})
+        settings |= _PLUGIN_EQUIVALENTS.get(value, {_LISTENER_TOKEN_RULE.sub("", name): value})
     return settings
 
 
 def _with_listeners(properties: Mapping[str, str], protocols: Mapping[str, str]) -> dict[str, str]:
     """Add the test's listeners, and one for the adapter. Kafka enforces ACLs if it has an authorizer, and Raylog if a
     listener authenticates."""
-    settings, listeners = dict(properties), {**protocols, _ADAPTER_LISTENER: "PLAINTEXT"}
+    settings, listeners = dict(properties), {**protocols, ADAPTER_LISTENER: "PLAINTEXT"}
     if settings.get(AUTHORIZER):
         listeners["UNUSED"] = "SASL_PLAINTEXT"
         settings["listener.name.unused.sasl.enabled.mechanisms"] = "SCRAM-SHA-256"
-        settings["super.users"] = ";".join(filter(None, [settings.get("super.users"), f"User:{_ADAPTER_USER}"]))
+        settings["super.users"] = ";".join(filter(None, [settings.get("super.users"), f"User:{ADAPTER_USER}"]))
     elif set(listeners.values()) != {"PLAINTEXT"}:
         settings["allow.everyone.if.no.acl.found"] = "true"
     ports = {name: FIRST_PORT + index for index, name in enumerate(listeners)}

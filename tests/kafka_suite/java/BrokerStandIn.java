@@ -9,6 +9,7 @@ import java.util.Optional;
 import java.util.Properties;
 import kafka.cluster.Partition;
 import kafka.log.LogManager;
+import kafka.network.ConnectionQuotas;
 import kafka.network.SocketServer;
 import kafka.server.KafkaApis;
 import kafka.server.KafkaConfig;
@@ -81,6 +82,8 @@ final class BrokerStandIn implements Answers {
             case "boundPort" -> ports.get(((ListenerName) args[0]).value().toUpperCase(Locale.ROOT))
                     .asInt();
             case "authorizerPlugin" -> AuthorizerStandIn.plugin(config, this::wire);
+            case "quotaManagers" -> QuotaStandIn.managers(this::wire);
+            case "connectionQuotas" -> Stubs.of(ConnectionQuotas.class, new QuotaStandIn(this::wire));
             case "metadataCache" -> Stubs.of(KRaftMetadataCache.class, new MetadataCacheStandIn(this::wire));
             case "sharedServer" -> Stubs.of(SharedServer.class, this);
             case "metaPropsEnsemble" -> shared.metaPropsEnsemble();

@@ -21,6 +21,7 @@ public final class Cluster {
     private final Set<Integer> brokerIds = ConcurrentHashMap.newKeySet();
     private KafkaConfig controllerConfig;
     private BootstrapMetadata bootstrap;
+    private ListenerUsers users;
     private boolean isStarted;
     private int controllers;
 
@@ -45,6 +46,15 @@ public final class Cluster {
 
     private static Cluster of(SharedServer shared) {
         return clusters.computeIfAbsent(shared.clusterId(), Cluster::new);
+    }
+
+    /** Called after a test has changed the user that its principal builder names. */
+    public static void usersChanged() throws Exception {
+        for (Cluster cluster : clusters.values()) {
+            if (cluster.isStarted) {
+                cluster.sendUsers();
+            }
+        }
     }
 
     static boolean hasRunningBroker() {
@@ -77,6 +87,8 @@ public final class Cluster {
         Node node = new Node(broker.id(), broker.config.getString("broker.rack"));
         if (running.isEmpty() && broker.ports == null) {
             ClusterSettings settings = ClusterSettings.of(controllerConfig, broker.config, bootstrap);
+            users = settings.users();
+            sendUsers();
             Host.ask(id, "configure", Map.of("first_node", node, "brokers", brokerIds, "test", settings));
             isStarted = true;
         }
@@ -106,6 +118,10 @@ public final class Cluster {
     /** Waits until every broker knows the controller's latest metadata. */
     void awaitMetadata() throws IOException {
         Host.ask(id, "await_routes", Map.of());
+    }
+
+    private void sendUsers() throws Exception {
+        Host.ask(id, "set_users", users.current());
     }
 
     private synchronized void stop() throws IOException {

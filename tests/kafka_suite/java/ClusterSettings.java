@@ -1,11 +1,10 @@
-import java.net.InetAddress;
+import com.fasterxml.jackson.annotation.JsonIgnore;
 import java.util.ArrayList;
 import java.util.Collection;
 import java.util.HashMap;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.Set;
 import java.util.TreeMap;
 import java.util.stream.Collectors;
 import javax.security.auth.login.AppConfigurationEntry;
@@ -14,10 +13,6 @@ import kafka.server.KafkaConfig;
 import org.apache.kafka.clients.admin.ScramMechanism;
 import org.apache.kafka.common.config.types.Password;
 import org.apache.kafka.common.metadata.UserScramCredentialRecord;
-import org.apache.kafka.common.network.ListenerName;
-import org.apache.kafka.common.security.auth.KafkaPrincipal;
-import org.apache.kafka.common.security.auth.KafkaPrincipalBuilder;
-import org.apache.kafka.common.security.auth.PlaintextAuthenticationContext;
 import org.apache.kafka.metadata.bootstrap.BootstrapMetadata;
 
 /**
@@ -25,20 +20,19 @@ import org.apache.kafka.metadata.bootstrap.BootstrapMetadata;
  *
  * @param properties those of the controller and of the first broker, because Raylog's settings are cluster-wide
  * @param protocols the security protocol of each listener
- * @param users the fixed user of each listener, in place of a principal builder
+ * @param users are sent separately, because they can change
  * @param passwords the users of the brokers' JAAS file
  * @param credentials the SCRAM credentials with which the cluster was formatted
  */
 record ClusterSettings(
         Map<String, String> properties,
         Map<String, String> protocols,
-        Map<String, String> users,
+        @JsonIgnore ListenerUsers users,
         Map<String, String> passwords,
         List<Credential> credentials) {
 
     record Credential(String user, String mechanism, int iterations, byte[] salt, byte[] storedKey, byte[] serverKey) {}
 
-    private static final String PRINCIPAL_BUILDER = "principal.builder.class";
     /** Raylog cannot turn these features off. */
     private static final Map<String, Integer> FEATURE_LEVELS =
             Map.of("transaction.version", 2, "group.version", 1, "share.version", 1, "streams.version", 1);
@@ -58,7 +52,7 @@ record ClusterSettings(
         Map<String, String> protocols = new LinkedHashMap<>();
         broker.dataPlaneListeners()
                 .foreach(listener -> protocols.put(listener.listener(), listener.securityProtocol().name));
-        Map<String, String> users = replacePrincipalBuilders(properties, protocols);
+        ListenerUsers users = ListenerUsers.extract(properties, protocols);
         return new ClusterSettings(properties, protocols, users, jaasPasswords(), scramCredentials(bootstrap));
     }
 
@@ -70,34 +64,6 @@ record ClusterSettings(
             return items.stream().map(ClusterSettings::asText).collect(Collectors.joining(","));
         }
         return value instanceof Class<?> type ? type.getName() : String.valueOf(value);
-    }
-
-    /** Removes the principal builders if no listener authenticates, and returns the user that each listener gets. */
-    private static Map<String, String> replacePrincipalBuilders(
-            Map<String, String> properties, Map<String, String> protocols) throws Exception {
-        Map<String, String> users = new HashMap<>();
-        if (!Set.of("PLAINTEXT").containsAll(protocols.values())) {
-            return users;
-        }
-        String common = properties.remove(PRINCIPAL_BUILDER);
-        for (String listener : protocols.keySet()) {
-            String own = properties.remove(new ListenerName(listener).configPrefix() + PRINCIPAL_BUILDER);
-            if (own != null || common != null) {
-                users.put(listener, userOf(listener, own != null ? own : common));
-            }
-        }
-        return users;
-    }
-
-    private static String userOf(String listener, String builderClass) throws Exception {
-        var builder = (KafkaPrincipalBuilder)
-                Class.forName(builderClass).getConstructor().newInstance();
-        KafkaPrincipal principal =
-                builder.build(new PlaintextAuthenticationContext(InetAddress.getLoopbackAddress(), listener));
-        if (!principal.getPrincipalType().equals(KafkaPrincipal.USER_TYPE)) {
-            throw new NotApplicable("broker plugin: " + PRINCIPAL_BUILDER);
-        }
-        return principal.getName();
     }
 
     private static Map<String, String> jaasPasswords() {

@@ -31,6 +31,7 @@ record ControllerStandIn(Cluster cluster, SharedServer shared) implements Answer
             case "clusterId" -> cluster.wire().metadata().clusterId();
             case "socketServerFirstBoundPortFuture" -> completedFuture(CLOSED_PORT);
             case "authorizerPlugin" -> AuthorizerStandIn.plugin(shared.controllerConfig(), cluster::wire);
+            case "quotaManagers" -> QuotaStandIn.managers(cluster::wire);
             case "raftManager" -> Stubs.of(KafkaRaftManager.class, "raftLog", this::metadataLog);
             case "controller" -> Stubs.of(Controller.class, this::quorumController);
             default -> UNKNOWN;

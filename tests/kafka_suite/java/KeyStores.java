@@ -3,7 +3,6 @@ import java.security.KeyStore;
 import java.util.Base64;
 import java.util.Collections;
 import java.util.HashMap;
-import java.util.List;
 import java.util.Map;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
@@ -17,14 +16,17 @@ final class KeyStores {
 
     static void convertToPem(Map<String, String> properties) throws Exception {
         Map<String, Map<String, String>> byPrefix = new HashMap<>();
-        for (String name : List.copyOf(properties.keySet())) {
+        for (String name : properties.keySet()) {
             Matcher parts = STORE_SETTING.matcher(name);
             if (parts.matches()) {
                 byPrefix.computeIfAbsent(parts.group(1), unused -> new HashMap<>())
-                        .put(parts.group(2), properties.remove(name));
+                        .put(parts.group(2), properties.get(name));
             }
         }
+        // Some tests set only a password, to see that DescribeConfigs hides it.
+        byPrefix.values().removeIf(settings -> settings.keySet().stream().allMatch(name -> name.endsWith(".password")));
         for (var entry : byPrefix.entrySet()) {
+            entry.getValue().keySet().forEach(name -> properties.remove(entry.getKey() + name));
             try (var stores = new DefaultSslEngineFactory()) {
                 stores.configure(new ConfigDef().withClientSslSupport().parse(entry.getValue()));
                 String password = entry.getValue().getOrDefault("ssl.key.password", "");

@@ -15,6 +15,7 @@ public final class Patch {
                 hollowServer("kafka.server.BrokerServer", "Cluster.newBroker($1)"),
                 hollowServer("kafka.server.ControllerServer", "Cluster.newController($1, $3)"),
                 assertionFailures(),
+                reportingUsers("kafka.server.ControllerMutationQuotaTest$", "principal_$eq"),
                 // After a test has checked what clients see, these read __share_group_state and Kafka's metrics.
                 withoutHelpers(
                         "org.apache.kafka.clients.consumer.ShareConsumerTest",
@@ -46,6 +47,12 @@ public final class Patch {
         CtClass builder = POOL.get("org.junit.jupiter.api.AssertionFailureBuilder");
         builder.getDeclaredMethod("buildAndThrow").setBody("Mismatches.assertionFailed(build());");
         return builder;
+    }
+
+    private static CtClass reportingUsers(String name, String setter) throws Exception {
+        CtClass test = POOL.get(name);
+        test.getDeclaredMethod(setter).insertAfter("Cluster.usersChanged();");
+        return test;
     }
 
     private static CtClass withoutHelpers(String name, String... helpers) throws Exception {
