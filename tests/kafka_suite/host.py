@@ -28,9 +28,6 @@ from raylog.model.settings import broker_config
 from tests.kafka_suite.nodes import NodeCluster
 from tests.kafka_suite.settings import ADAPTER_LISTENER, ADAPTER_USER, NotApplicableError, Settings, settings_for
 
-_FREE_REQUESTS = {"raylog.price.writes.1000": "0", "raylog.price.reads.1000": "0"}
-"""At these prices, even the smallest batch reaches a leader in another zone through the bucket."""
-
 
 class Host:
     def __init__(self, wal: str) -> None:
@@ -65,9 +62,8 @@ class Host:
             logging.warning("The adapter drops a setting: %s", rejection)
         is_new = name not in self._clusters
         cluster = self._clusters[name] = self._new_cluster(settings) if is_new else self._clusters[name]
-        # This also removes the test fixture's faster defaults.
-        cluster.broker_configs = settings.broker | (_FREE_REQUESTS if cluster.has_zones else {})
         cluster.first_node, cluster.brokers = first_node, brokers
+        cluster.broker_configs = settings.broker | cluster.zone_settings  # without the test fixture's faster defaults
         if is_new:
             cluster.start()
             for change in settings.credentials:

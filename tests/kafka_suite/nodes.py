@@ -42,6 +42,19 @@ class Nodes(Supervisor):
 
     async def add_node(self, broker: int, rack: str | None) -> Mapping[str, int]:
         """Start or restart a broker's node, and return the port of each listener."""
+        ports = await self._start(broker, rack)
+        for companion in self._options.companions:
+            await self._start(companion, None)
+        return ports
+
+    async def remove_node(self, broker: int) -> None:
+        for each in (broker, *self._options.companions):
+            del self._nodes[each]
+            await self._gateways.pop(each).abort()
+        await self._announce_nodes()
+        await self.await_routes()
+
+    async def _start(self, broker: int, rack: str | None) -> Mapping[str, int]:
         is_restart = broker in self._ports
         if is_restart:
             await asyncio.sleep(_LEADER_RESTART_S)
@@ -57,12 +70,6 @@ class Nodes(Supervisor):
         if is_restart:
             await asyncio.sleep(_RECONNECT_S)
         return gateway.ports
-
-    async def remove_node(self, broker: int) -> None:
-        del self._nodes[broker]
-        await self._gateways.pop(broker).abort()
-        await self._announce_nodes()
-        await self.await_routes()
 
     async def await_routes(self) -> None:
         """Wait until every gateway has the controller's routing table."""
@@ -87,15 +94,13 @@ class Nodes(Supervisor):
     async def _make_controller(self) -> Controller:
         """The controller must know a node from the start, or it would place leaders without regard to nodes."""
         self._join(**self._options.first_node)
-        if self._options.has_zones:
-            brokers = self._options.brokers
-            for offset in range(len(_ZONES) - len(brokers)):
-                self._join(max(brokers) + 1 + offset, None)
+        for companion in self._options.companions:
+            self._join(companion, None)
         with patch.object(_supervisor, "Controller", partial(Controller, nodes=list(self._nodes.values()))):
             return await super()._make_controller()
 
     def _join(self, broker: int, rack: str | None) -> Node:
-        zone = rack or (_ZONES[broker % len(_ZONES)] if self._options.has_zones else None)
+        zone = rack or (_zone_of(broker) if self._options.has_zones else None)
         node = Node(name=f"node-{broker}", zone=zone, mounts={self._options.default_wal: ""}, start_id=uuid.uuid4().hex)
         return self._nodes.setdefault(broker, node)
 
@@ -117,12 +122,32 @@ class NodeCluster(EmbeddedCluster):
 
     @property
     def has_zones(self) -> bool:
-        """If so, a zone without a broker gets a node without a gateway, whose leader is reached across zones."""
         return self.default_wal == "object"
+
+    @property
+    def companions(self) -> Sequence[int]:
+        """The brokers in the other zones that start and stop with a test's only broker."""
+        if not self.has_zones or len(self.brokers) > 1:
+            return ()
+        return range(self.brokers[0] + 1, self.brokers[0] + len(_ZONES))
+
+    @property
+    def zone_settings(self) -> dict[str, str]:
+        """Put the clients in the zone of the test's only broker, and make uploads free. Even the smallest batch then
+        reaches the companions' leaders through the bucket."""
+        if not self.companions:
+            return {}
+        zone = self.first_node["rack"] or _zone_of(self.brokers[0])
+        prices = {"raylog.price.writes.1000": "0", "raylog.price.reads.1000": "0"}
+        return {"raylog.zone.subnets": f"{zone}=127.0.0.0/8", **prices}
 
     @property
     def nodes(self) -> Nodes:
         return self._running
+
+
+def _zone_of(broker: int) -> str:
+    return _ZONES[broker % len(_ZONES)]
 
 
 def _has_coordinators(gateway: Gateway) -> bool:

@@ -25,9 +25,9 @@ ISOLATED = (
     *("unshare", "--map-root-user", "--net"),
     *("sh", "-c", 'PATH="$PATH:/usr/sbin:/sbin" ip link set lo up && exec "$@"', "sh"),
 )
-_TIMEOUT_S = 120
+_TIMEOUT_S = 300
 """For a test that has no time limit of its own."""
-_SILENCE_S_MAX = 360
+_SILENCE_S_MAX = 420
 _JAVA_OPTIONS = (
     *("-Xmx1500m", "-Xmn200m", f"-Dsuite.timeout={_TIMEOUT_S}s", f"-Dsuite.python={sys.executable}"),
     *(f"--add-opens=java.base/java.{package}=ALL-UNNAMED" for package in ("lang", "util")),

@@ -3,6 +3,7 @@ import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ConcurrentSkipListMap;
+import kafka.network.SocketServer;
 import kafka.server.KafkaConfig;
 import kafka.server.SharedServer;
 import org.apache.kafka.metadata.bootstrap.BootstrapMetadata;
@@ -55,6 +56,12 @@ public final class Cluster {
                 cluster.sendUsers();
             }
         }
+    }
+
+    /** Returns a socket server on which every listener is the adapter's own, of any running broker. */
+    public static SocketServer anyBrokerSockets() {
+        Wire wire = clusters.values().iterator().next().wire();
+        return Stubs.of(SocketServer.class, "boundPort", wire::port);
     }
 
     static boolean hasRunningBroker() {

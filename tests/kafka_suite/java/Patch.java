@@ -15,6 +15,8 @@ public final class Patch {
                 hollowServer("kafka.server.BrokerServer", "Cluster.newBroker($1)"),
                 hollowServer("kafka.server.ControllerServer", "Cluster.newController($1, $3)"),
                 assertionFailures(),
+                // This class sets its quotas through the controller, and sends all other requests to a broker.
+                withBrokerAsController("kafka.server.ControllerMutationQuotaTest"),
                 reportingUsers("kafka.server.ControllerMutationQuotaTest$", "principal_$eq"),
                 // After a test has checked what clients see, these read __share_group_state and Kafka's metrics.
                 withoutHelpers(
@@ -47,6 +49,14 @@ public final class Patch {
         CtClass builder = POOL.get("org.junit.jupiter.api.AssertionFailureBuilder");
         builder.getDeclaredMethod("buildAndThrow").setBody("Mismatches.assertionFailed(build());");
         return builder;
+    }
+
+    private static CtClass withBrokerAsController(String name) throws Exception {
+        CtClass test = POOL.get(name);
+        test.addMethod(CtMethod.make(
+                "public kafka.network.SocketServer controllerSocketServer() { return Cluster.anyBrokerSockets(); }",
+                test));
+        return test;
     }
 
     private static CtClass reportingUsers(String name, String setter) throws Exception {
