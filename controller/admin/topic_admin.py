@@ -34,7 +34,14 @@ from raylog.model.admin import (
     TopicResult,
     TopicSelector,
 )
-from raylog.model.client_quotas import MutationQuota, QuotaAlteration, altered, checked_entity
+from raylog.model.client_quotas import (
+    MutationQuota,
+    QuotaAlteration,
+    altered,
+    checked_entity,
+    normalised,
+    other_spellings,
+)
 from raylog.model.errors import InvalidError
 from raylog.model.ids import BrokerId
 from raylog.model.security import CredentialAlteration
@@ -48,16 +55,23 @@ _DUPLICATE_TOPIC: Final = Refused(ErrorCode.invalid_request, "Duplicate topic na
 
 
 def alter_quotas(state: MetadataState, alteration: QuotaAlteration) -> tuple[Record, ...]:
-    """Return the metadata record that changes one entity's client quotas, or an empty tuple if nothing changes. Raises
-    Refused if the entity or a quota is invalid."""
+    """Return the metadata records that change one entity's client quotas, or an empty tuple if nothing changes. Raises
+    Refused if the entity or a quota is invalid.
+
+    An address has one quota, however it is written. It is stored in its latest spelling, which tools read back.
+    """
     try:
         entity = checked_entity(alteration.entity)
-        known = state.client_quotas.get(entity)
+        others = other_spellings(entity, state.client_quotas)
+        known = state.client_quotas.get(others[0] if others else entity)
         before = {} if known is None else known.values
         quotas = altered(entity, before, alteration.changes)
     except InvalidError as error:
         raise Refused(ErrorCode.invalid_request, str(error)) from None
-    return () if quotas == before else (ClientQuotasSet(entity=entity, quotas=quotas),)
+    if quotas == before and not others:
+        return ()
+    removals = [ClientQuotasSet(entity=other, quotas={}) for other in others]
+    return (*removals, ClientQuotasSet(entity=entity, quotas=quotas))
 
 
 def alter_credential(state: MetadataState, alteration: CredentialAlteration) -> tuple[Record, ...]:
@@ -157,7 +171,7 @@ class Admin:
     ) -> list[AdminResult]:
         return await self._process_items(
             alterations,
-            lambda alteration: frozenset(alteration.entity),
+            lambda alteration: frozenset(normalised(alteration.entity)),
             lambda state, alteration: Decision(alter_quotas(state, alteration), AdminResult()),
             lambda _: AdminResult(),
             duplicate_error=Refused(ErrorCode.invalid_request, _DUPLICATE),

@@ -146,7 +146,7 @@ class QuotaTable:
 
     def __init__(self, key: str, quotas: Iterable[ClientQuotas]) -> None:
         self._key = key
-        self._rates = {_normalised(quota.entity): quota.values[key] for quota in quotas if key in quota.values}
+        self._rates = {normalised(quota.entity): quota.values[key] for quota in quotas if key in quota.values}
 
     def __bool__(self) -> bool:
         return bool(self._rates)
@@ -179,9 +179,17 @@ class QuotaTable:
         return None if rate is None else Quota(self._key, (host, ""), rate)
 
 
-def _normalised(entity: Entity) -> Entity:
+def normalised(entity: Entity) -> Entity:
     """Return the entity with its address in the form that connections have. An IPv6 address has many spellings."""
     return tuple((type_, java_host(name) if type_ == IP and name else name) for type_, name in entity)
+
+
+def other_spellings(entity: Entity, known: Iterable[Entity]) -> list[Entity]:
+    """Return the entities in ``known`` that are the same address as ``entity``, but written differently."""
+    if entity[0][0] != IP:
+        return []
+    address = normalised(entity)
+    return [each for each in known if each[0][0] == IP and each != entity and normalised(each) == address]
 
 
 class Ledger:
@@ -216,5 +224,6 @@ class Ledger:
 def is_applied(quotas: Iterable[ClientQuotas], alteration: QuotaAlteration) -> bool:
     """Return whether these quotas already reflect the alteration."""
     entity = tuple(sorted(alteration.entity))
-    values = next((each.values for each in quotas if each.entity == entity), {})
+    known = {each.entity: each.values for each in quotas}
+    values = next((known[each] for each in (entity, *other_spellings(entity, known)) if each in known), {})
     return all(values.get(key) == value for key, value in alteration.changes)

@@ -13,7 +13,7 @@ from raylog.model.admin import (
     NewTopic,
     TopicSelector,
 )
-from raylog.model.client_quotas import ClientQuotas, QuotaAlteration
+from raylog.model.client_quotas import ClientQuotas, QuotaAlteration, is_applied
 from raylog.model.errors import FencedError, InvalidError, RefusedDeploymentError, RetryError
 from raylog.model.limits import Limits
 from raylog.model.limits.controller import ControllerLimits
@@ -489,3 +489,20 @@ async def test_client_quotas_reach_gateways_and_survive_a_controller_restart(clu
     assert (await second.watch_routes(0)).client_quotas == expected
     await second.alter_client_quotas([alteration(mine, producer_byte_rate=None)])
     assert (await second.watch_routes(0)).client_quotas == ()
+
+
+@pytest.mark.parametrize("spellings", [("2001:db8::1", "2001:DB8:0:0:0:0:0:1"), ("::ffff:192.0.2.7", "192.0.2.7")])
+async def test_an_address_has_one_quota_however_it_is_written(cluster, spellings):
+    def alteration(address, rate):
+        return QuotaAlteration(entity=(("ip", address),), changes=(("connection_creation_rate", rate),))
+
+    controller, (first, second) = await cluster.start(), spellings
+    results = await controller.alter_client_quotas([alteration(first, 5.0), alteration(second, 6.0)])
+    assert [result.error_code for result in results] == [ErrorCode.invalid_request] * 2
+    await controller.alter_client_quotas([alteration(first, 5.0)])
+    await controller.alter_client_quotas([alteration(second, 500.0)])
+    quotas = (await controller.watch_routes(0)).client_quotas
+    assert quotas == (ClientQuotas(entity=(("ip", second),), values={"connection_creation_rate": 500.0}),)
+    assert not is_applied(quotas, alteration(first, None))
+    await controller.alter_client_quotas([alteration(first, None)])
+    assert (await controller.watch_routes(0)).client_quotas == ()
