@@ -122,20 +122,18 @@ class Cluster(Servers):
     def admin(self) -> "AdminClient":
         """The admin client, which all threads share and which stays connected for this object's lifetime. It is not a
         dataclass field, so a copy (``replace``, ``pickle``) creates its own."""
-        return self._new_admin("admin")
+        return cast("AdminClient", vars(self).setdefault("admin", self.new_admin()))  # another thread may be first
 
-    @cached_property
-    def topic_admin(self) -> "AdminClient":
-        """Like ``admin``, for creating and deleting partitions. A mutation quota can pause its connection for minutes,
-        which must not hold up other requests."""
-        return self._new_admin("topic_admin")
+    def new_admin(self) -> "AdminClient":
+        """Create an admin client with its own connections. The caller must keep it until its requests have finished.
 
-    def _new_admin(self, name: str) -> "AdminClient":
+        Use one for each change of topics or partitions. A mutation quota can pause its connection for minutes
+        afterwards, and any later request on it would time out.
+        """
         from confluent_kafka.admin import AdminClient
 
         with self.errors():
-            made = AdminClient(cast("dict[str, Any]", self._settings({})))
-        return cast("AdminClient", vars(self).setdefault(name, made))  # another thread may have been first
+            return AdminClient(cast("dict[str, Any]", self._settings({})))
 
     def producer(self, settings: Mapping[str, object]) -> "Producer":
         from confluent_kafka import Producer

@@ -24,6 +24,7 @@ def create_topics(
     from confluent_kafka import KafkaError, KafkaException
     from confluent_kafka.admin import NewTopic
 
+    admin = cluster.new_admin()
     with cluster.errors():
         wanted = [
             NewTopic(
@@ -34,9 +35,7 @@ def create_topics(
             )
             for name in names
         ]
-        futures = cluster.topic_admin.create_topics(
-            wanted, operation_timeout=cluster.timeout_s, request_timeout=cluster.timeout_s
-        )
+        futures = admin.create_topics(wanted, operation_timeout=cluster.timeout_s, request_timeout=cluster.timeout_s)
     created = []
     for name, future in futures.items():
         try:
@@ -49,10 +48,9 @@ def create_topics(
 
 
 def delete_topics(cluster: Cluster, names: Iterable[str]) -> None:
+    admin = cluster.new_admin()
     responses = cluster.request_each(
-        lambda left: cluster.topic_admin.delete_topics(
-            left, operation_timeout=cluster.timeout_s, request_timeout=cluster.timeout_s
-        ),
+        lambda left: admin.delete_topics(left, operation_timeout=cluster.timeout_s, request_timeout=cluster.timeout_s),
         names,
         lambda name: f"Topic '{name}'",
     )
@@ -68,10 +66,9 @@ def add_partitions(cluster: Cluster, name: str, count: int) -> None:
         raise InvalidError(
             f"The topic '{name}' has {now} partitions, and partitions cannot be removed: give a higher number."
         )
-    wanted = [NewPartitions(name, count)]
+    admin, wanted = cluster.new_admin(), [NewPartitions(name, count)]
     cluster.request_one(
-        lambda: cluster.topic_admin.create_partitions(wanted, request_timeout=cluster.timeout_s)[name],
-        f"Topic '{name}'",
+        lambda: admin.create_partitions(wanted, request_timeout=cluster.timeout_s)[name], f"Topic '{name}'"
     )
 
 

@@ -114,11 +114,13 @@ def test_older_clients_are_only_delayed_by_their_mutation_quota(cluster: InProce
 
 
 @pytest.mark.long
-def test_a_mutation_quota_does_not_hold_up_the_console_s_other_requests(cluster: InProcessCluster) -> None:
+def test_a_mutation_quota_does_not_hold_up_the_console_or_the_doctor(cluster: InProcessCluster) -> None:
     client = limited(cluster, "console", controller_mutation_rate=0.001)
     assert topics.create_topics(client, ["console"], partitions=1, settings={}) == ["console"]
     assert topics.overrides_of(client, ["console"]) == {"console": {}}
-    assert "console" in client.metadata().topics
+    topics.add_partitions(client, "console", 2)
+    topics.delete_topics(client, ["console"])
+    assert "console" not in client.metadata().topics
 
 
 @pytest.mark.long
