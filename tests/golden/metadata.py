@@ -201,7 +201,7 @@ def _newer(key: str) -> dict[str, Callable[[bytes], bytes]]:
     return {
         "slot": newer_slot,
         "records": with_meta(lambda meta: meta.replace(b'{"version":16,', b'{"version":17,'), key),
-        "type": with_meta(lambda meta: meta.replace(b'"topic_deleted"', b'"topic_renamed"'), key),
+        "type": with_meta(lambda meta: meta.replace(b'"type":"', b'"type":"future_', 1), key),
     }
 
 
