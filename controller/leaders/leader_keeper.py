@@ -127,6 +127,12 @@ class LeaderKeeper:
             and not waits_for_a_node(leader, rules.nodes)
         )
 
+    def has_finished_leader(self, node: str) -> bool:
+        """Return whether a leader of this node has been started, but has no partitions to lead or to release."""
+        state = self._metadata.durable
+        started = (leader for leader in map(state.leaders.__getitem__, self._ensured) if leader.node == node)
+        return any(not (state.is_needed(leader.leader_id) or self._must_release(leader)) for leader in started)
+
     def topics_deleted(self, leaders: Collection[LeaderId]) -> None:
         """Keep these leaders running until they have released the partitions of deleted topics."""
         self._releasing.update(leaders)

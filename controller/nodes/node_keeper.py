@@ -209,7 +209,10 @@ class NodeKeeper:
                 )
                 await self._context.clock.sleep(self._retry_s)
             else:
-                await self._wake.wait()
+                # No event signals that a leader has run on a cleared node, and has finished.
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(self._retry_s if self._cleared else None):
+                        await self._wake.wait()
 
     async def _keep_roles(self, launcher: NodeLauncher) -> None:
         present = {node.start_id for node in self._context.nodes}
@@ -221,7 +224,8 @@ class NodeKeeper:
         ready = emptied(self._metadata.durable, self._context.nodes)
         self._cleared &= {node.start_id for node in ready}
         for node in ready:
-            if node.start_id not in self._cleared:
+            # A leader restarts even on a cleared node to release a deleted topic. Ray would keep that node for ever.
+            if node.start_id not in self._cleared or self._leaders.has_finished_leader(node.name):
                 await self._clear(node, launcher)
 
     async def _clear(self, node: Node, launcher: NodeLauncher) -> None:

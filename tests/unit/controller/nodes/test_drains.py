@@ -16,8 +16,11 @@ from raylog.controller.nodes.drains import (
 )
 from raylog.controller.placement.node import Node
 from raylog.controller.placement.node_leaders import register_broker
-from raylog.model.admin import Move, TopicSelector
+from raylog.model.admin import Move, NewTopic, TopicSelector
 from raylog.model.errors import InvalidError, RetryError
+from raylog.model.limits import Limits
+from raylog.model.limits.controller import ControllerLimits
+from tests.unit.controller.conftest import endpoint
 from tests.unit.controller.nodes.world import A_LEAVES, A, B, C, World
 
 
@@ -309,6 +312,25 @@ async def test_a_node_without_partitions_is_cleared_immediately_and_reopened_whe
     nodes.calls.clear()
     await controller.drain_node("c", drain=False)
     await nodes.called(("open", "c"))
+
+
+async def test_a_node_is_cleared_again_after_its_leader_has_restarted_to_release_a_deleted_topic(cluster):
+    nodes, here = NodeLauncher(), replace(A, name="node-a")
+    cluster.limits = Limits(controller=ControllerLimits(launch_retry_s=0.01))
+    controller = await cluster.start((1,), nodes=[here], node_launcher=nodes, leaders_per_class=1)
+    await controller.register_broker("node-a", "h", 1, None)
+    await controller.see_nodes([here, B])
+    await controller.create_topics([NewTopic(name="gone", partitions=1)], timeout_ms=0)
+    await cluster.launcher.wait_for(2)
+    await controller.delete_topics([TopicSelector(name="gone")], timeout_ms=0)
+    await controller.drain_node("b")
+    await nodes.called(("clear", "b", 2))
+    assert [leader_id for leader_id, _ in await cluster.launcher.wait_for(3)] == [1, 2, 2]
+    nodes.calls.clear()
+    assignments = await controller.register_leader(replace(endpoint(2), node_id="b"))
+    poll = asyncio.create_task(controller.watch_assignments(2, 1, assignments.version))  # confirms the release
+    await nodes.called(("clear", "b", 2))
+    poll.cancel()
 
 
 class HangingLauncher(NodeLauncher):
