@@ -100,6 +100,13 @@ def test_a_controller_that_does_not_return(hangs: bool, tmp_path: Path, monkeypa
     monkeypatch.setattr("raylog.client.facts.controller._SILENCE_S_MAX", 0.0)
     with running(tmp_path) as cluster, monkeypatch.context() as patch:
         cluster.create_topic("events", 1, {})
+        kafka = Cluster.of(cluster.bootstrap, 30, None)
+        until(
+            lambda: all(
+                part.leader >= 0 for each in kafka.metadata().topics.values() for part in each.partitions.values()
+            ),
+            "the internal topics have leaders too",
+        )
         if hangs:
             patch.setattr("raylog.client.facts.controller._RESPONSE_S_MAX", 2.0)
             for call in ("producers", "balance"):
