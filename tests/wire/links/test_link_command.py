@@ -225,10 +225,10 @@ def consumed(bootstrap: str, topic: str, count: int) -> list[bytes]:
     return values
 
 
-@pytest.mark.long
-def test_the_choice_of_quotas_stays_until_it_is_changed(cli: Cli, orders: str) -> None:
+def test_the_choice_of_quotas_stays_until_it_is_changed(
+    new_source_topic: Callable[..., str], link: Callable[..., str], cli: Cli
+) -> None:
+    name = link(new_source_topic())
     for options, expected in (((), False), (("--all-quotas",), True), ((), True), (("--no-all-quotas",), False)):
-        cli("link", "alter", orders, *options)
-        assert f'"all_quotas": {json.dumps(expected)}' in json.dumps(
-            json.loads(cli("link", "status", orders, "--json"))
-        )
+        cli("link", "alter", name, *options)
+        assert f'"all_quotas": {json.dumps(expected)}' in json.dumps(json.loads(cli("link", "status", name, "--json")))
