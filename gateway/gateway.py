@@ -59,6 +59,7 @@ from raylog.model.ray_head import GcsProbe
 from raylog.model.routing import EMPTY_ROUTING_TABLE, BrokerEndpoint, RoutingTable
 from raylog.model.runtime.clock import Clock, Random
 from raylog.model.runtime.logs import fields, role_logger
+from raylog.model.runtime.rounds import Pace
 from raylog.model.runtime.tasks import wait_for_cancelled
 from raylog.model.security import OPEN, ListenerSecurity
 from raylog.model.settings.listeners import Listener
@@ -168,6 +169,7 @@ class Gateway:
         self._apis = served_apis()
         self._metrics = GatewayMetrics(registry, self._apis)
         self._zones = ZoneTraffic(place.rack, self._metrics.zone_bytes)
+        pace = Pace(limits.rounds, clock, lambda: usage().cpu_s)
         self._relay = None if relay_files is None else Relay(relay_files, "gateway", limits.relay, clock, self._log)
         self._leaders = Leaders(
             controller=controller,
@@ -183,6 +185,7 @@ class Gateway:
             object_wals=object_wals,
             memory=FrameMemory(limits.gateway.shared_bytes_max),
             relay=self._relay,
+            pace=pace,
         )
         self.readiness = Readiness(self._leaders.routes, controller, clock, self._log)
         self._audit = AuditLog(

@@ -20,9 +20,11 @@ from raylog.gateway.leaders.work_meter import WorkMeter
 from raylog.gateway.leaders.zone_traffic import ZoneTraffic
 from raylog.model.controller_calls import ControllerClient
 from raylog.model.limits.gateway import GatewayLimits
+from raylog.model.limits.rounds import RoundLimits
 from raylog.model.routing import LeaderEndpoint
 from raylog.model.runtime.clock import Clock, Random
 from raylog.model.runtime.logs import RoleLogger
+from raylog.model.runtime.rounds import Pace
 from raylog.protocol.handshake import ClusterSecret, connect
 from raylog.protocol.relay.relay import Relay
 from raylog.protocol.transport.frame_memory import FrameMemory
@@ -91,6 +93,7 @@ class Leaders:
         object_wals: Collection[str] = (),
         memory: FrameMemory | None = None,
         relay: Relay | None = None,
+        pace: Pace | None = None,
     ) -> None:
         """Set up the routing table, connection pool and router for requests to leader processes.
 
@@ -98,7 +101,9 @@ class Leaders:
         - ``zones``: counts traffic by zone, if given.
         - ``object_wals``: the WAL classes that use the bucket as their WAL. The name '' is the default class.
         - ``memory``: the shared memory that holds client requests.
+        - ``pace``: decides the length of the process's rounds. Without it, nothing waits for a round.
         """
+        self.pace = pace or Pace(RoundLimits(length_ms_max=0.0), clock, lambda: 0.0)
         self.routes = RouteFollower(controller, clock, rng, log, own_node=node)
         self.channels = LeaderChannels(
             routes=self.routes,

@@ -8,6 +8,7 @@ from raylog.model.ids import LeaderId
 from raylog.model.limits import Limits
 from raylog.model.runtime.clock import Clock, Random
 from raylog.model.runtime.logs import RoleLogger
+from raylog.model.runtime.rounds import Pace
 from raylog.protocol.relay.relay import Relay
 from raylog.storage.stores.object_store import ObjectStore
 
@@ -19,6 +20,7 @@ class Environment:
     clock: Clock
     rng: Random
     limits: Limits
+    pace: Pace
     metrics: LeaderMetrics
     logger: RoleLogger
     fail: Callable[[Exception], None]

@@ -26,6 +26,7 @@ from raylog.model.load import ProcessUsage, process_usage
 from raylog.model.routing import LeaderEndpoint, leader_socket
 from raylog.model.runtime.clock import Clock, Random
 from raylog.model.runtime.logs import fields, role_logger
+from raylog.model.runtime.rounds import Pace
 from raylog.model.runtime.tasks import start_background
 from raylog.protocol.relay.files import RelayFiles
 from raylog.protocol.relay.relay import Relay
@@ -81,12 +82,14 @@ class Leader:
         - ``is_replaced`` returns promptly whether a successor to this process is known to have been started.
         """
         logger = self._logger = role_logger("leader", leader=leader_id, node=node_id)
+        pace = Pace(limits.rounds, clock, lambda: usage().cpu_s)
         self._environment = Environment(
             leader_id=leader_id,
             store=store,
             clock=clock,
             rng=rng,
             limits=limits,
+            pace=pace,
             metrics=LeaderMetrics(registry, leader_id),
             logger=logger,
             fail=self.fail,

@@ -7,6 +7,7 @@ from functools import partial
 from pathlib import Path
 from random import Random
 from typing import Any
+from zlib import crc32
 
 from prometheus_client import CollectorRegistry
 
@@ -49,6 +50,8 @@ from tests.sim.relay.file_system import SimFileSystem
 from tests.sim.shape import Shape
 
 WAL_URLS = {"object": "object:", "file": "file:///file", "zones": "zones:s3://a,s3://b,s3://c"}
+_BUSY_CORES = 0.6
+_BUSY_SHARE = 0.7
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -158,7 +161,7 @@ class Roles:
             object_wals={"object": self._shape.object_policy},
             connect=LeaderSockets(process.node, self._settings.secret),
             other_nodes=OtherNodes(host=host, secret=self._settings.secret),
-            usage=lambda: ProcessUsage(process.callbacks * self._shape.callback_cpu_s, 0),
+            usage=lambda: ProcessUsage(process.callbacks * self._shape.callback_cpu_s + self._busy_cpu_s(process), 0),
             relay_files=self.relay_files(process),
             controller_keeper=keeper,
         )
@@ -198,12 +201,19 @@ class Roles:
             run_dir=self._settings.run_dir,
             registry=CollectorRegistry(),
             other_nodes=OtherNodes(host=f"host-{leader_id}", secret=self._settings.secret),
-            usage=lambda: ProcessUsage(0.0, 0),
+            usage=lambda: ProcessUsage(self._busy_cpu_s(process), 0),
             open_primary=self.primary_opener(process),
             compactor=self.compactor(process),
             is_replaced=is_replaced,
             relay_files=self.relay_files(process),
         )
+
+    def _busy_cpu_s(self, process: Process) -> float:
+        """Return the CPU time of the process's busy phases so far. Each process has its phases at other times."""
+        if (period_s := self._shape.busy_period_s) is None:
+            return 0.0
+        periods, share = divmod(self._loop.time() / period_s + crc32(process.name.encode()) / 2**32, 1)
+        return _BUSY_CORES * period_s * (periods * _BUSY_SHARE + min(share, _BUSY_SHARE))
 
     def relay_files(self, process: Process) -> RelayFiles | None:
         return self._file_system.mount(process) if self._shape.has_relay else None

@@ -12,6 +12,7 @@ from raylog.model.limits import Limits
 from raylog.model.limits.controller import BalanceLimits, ControllerLimits
 from raylog.model.limits.leader import CompactionLimits, IndexLimits, LeaderLimits
 from raylog.model.limits.relay import RelayLimits
+from raylog.model.limits.rounds import RoundLimits
 from raylog.model.limits.storage import GarbageLimits, LogLimits, StoreLimits
 from raylog.storage.wals.file_wal import FileWalLimits
 from raylog.storage.wals.wal import FlushPolicy
@@ -105,6 +106,8 @@ class Shape:
     gateways_per_node: int = 1
     callback_cpu_s: float = 0.0
     """The CPU time that a gateway reports for each callback that it has run. Callbacks take no virtual time."""
+    busy_period_s: float | None = None
+    """If set, gateways and leaders report a shortage of CPU time for most of each such period, and work in rounds."""
     is_checked: bool = True
     """Whether the roles' state is compared with full scans, and single requests can have faults. Both are slow."""
     object_policy: FlushPolicy = _OBJECT_POLICY
@@ -272,6 +275,7 @@ class Shape:
             shape = shape if is_plain else _with_relay(shape, Random(f"{seed}/zone mounts"))
             if shape.has_nodes and shape.watches_roles and not shape.ends_without_controller:
                 shape = replace(shape, lasting_fault=LastingFault.drawn(shape, Random(f"{seed}/lasting fault")))
+        shape = _with_rounds(shape, Random(f"{seed}/rounds"))
         access = AccessShape.drawn(seed)
         return replace(shape, access=access, broker_configs=shape.broker_configs | access.broker_configs)
 
@@ -484,6 +488,14 @@ def _with_relay(shape: Shape, rng: Random) -> Shape:
     unmounted_node = rng.choice(shape.nodes) if rng.random() < 0.15 else None
     shape = replace(shape, is_wal_remote=shape.is_wal_shared and rng.random() < 0.7)
     return replace(shape, has_relay=True, unmounted_node=unmounted_node, limits=replace(shape.limits, relay=relay))
+
+
+def _with_rounds(shape: Shape, rng: Random) -> Shape:
+    """Long rounds let the few requests of a run share them, and faults fall inside them."""
+    if rng.random() >= 0.4:
+        return shape
+    rounds = RoundLimits(length_ms_max=rng.choice((10.0, 60.0)))
+    return replace(shape, busy_period_s=rng.choice((3.0, 10.0)), limits=replace(shape.limits, rounds=rounds))
 
 
 def _with_subscribers(shape: Shape, rng: Random) -> Shape:

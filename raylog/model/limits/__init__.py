@@ -19,10 +19,12 @@ from raylog.model.limits.leader import CompactionLimits, IndexLimits, LeaderLimi
 from raylog.model.limits.links import LinkLimits
 from raylog.model.limits.registry import RegistryLimits
 from raylog.model.limits.relay import RelayLimits
+from raylog.model.limits.rounds import RoundLimits
 from raylog.model.limits.storage import GarbageLimits, LogLimits, StoreLimits
 
 ON_A_FOLDER: Mapping[str, float] = {"log.trim_grace_s": 60.0, "garbage.grace_s": 60.0}
 """Defaults that differ when the bucket is a local directory: see docs/internals/deletion.md."""
+_MAY_BE_ZERO = frozenset({"rounds.length_ms_max"})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -42,6 +44,7 @@ class Limits:
     links: LinkLimits = field(default_factory=LinkLimits)
     registry: RegistryLimits = field(default_factory=RegistryLimits)
     relay: RelayLimits = field(default_factory=RelayLimits)
+    rounds: RoundLimits = field(default_factory=RoundLimits)
 
     @property
     def deletion_grace_s(self) -> float:
@@ -54,7 +57,7 @@ class Limits:
         """Return the defaults with overrides, given as ``{"gateway.connections_max": 500}`` or as one TOML table per
         group. Defaults that depend on an overridden limit follow it (``raylog.model.dependent_limits``).
 
-        Raises InvalidError for an unknown name or a value that is not a positive number.
+        Raises InvalidError for an unknown name or a value that is not a number in the limit's range.
         """
         limits = cls()
         for name, value in _flat(values):
@@ -74,9 +77,15 @@ class Limits:
                 f"There is no limit '{name}'; limit names look like 'gateway.connections_max'.{_suggestion(name)}"
             )
         whole = isinstance(getattr(group, limit_name), int)
-        if isinstance(value, bool) or not isinstance(value, int if whole else (int, float)) or value <= 0:
+        may_be_zero = name in _MAY_BE_ZERO
+        if (
+            isinstance(value, bool)
+            or not isinstance(value, int if whole else (int, float))
+            or (value < 0 if may_be_zero else value <= 0)
+        ):
             kind = "a whole number" if whole else "a number"
-            raise InvalidError(f"The limit '{name}' must be {kind} above 0, not {value!r}.")
+            bound = "of at least 0" if may_be_zero else "above 0"
+            raise InvalidError(f"The limit '{name}' must be {kind} {bound}, not {value!r}.")
         return replace(self, **{group_name: replace(group, **{limit_name: value})})
 
 

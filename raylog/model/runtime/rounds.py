@@ -1,0 +1,104 @@
+"""Lets a process that is short of CPU time work in *rounds*, so that many batches share each message and system call.
+
+Two rules set a round's length. See docs/internals/writes.md.
+
+- It grows in proportion to the process's average CPU load. Rounds lower that load, so a threshold would flap.
+- It is in proportion to the latency of the writes that it groups, so it never multiplies that of a fast disk.
+"""
+
+import asyncio
+from collections.abc import Callable
+from math import inf
+from typing import Final
+
+from raylog.model.limits.rounds import RoundLimits
+from raylog.model.runtime.clock import Clock
+
+WRITE_SHARE: Final = 0.5
+"""The length of a write round, as a share of a read round's."""
+LARGE_BYTES: Final = 256 << 10
+"""A write round of this size ends early, because the cost of its bytes outweighs that of its calls."""
+
+_SPARE_CORES: Final = 0.3
+_SHORT_CORES: Final = 0.5
+"""Rounds grow between these two loads, so they have their full length at the autoscaler's target."""
+_SAMPLE_S: Final = 0.1
+_HALF_LIFE_S: Final = 0.5
+_FAST_WRITE_S: Final = 0.001
+"""The resolution of the event loop's timers. No round is short enough for writes that are faster."""
+_WRITES_PER_ROUND: Final = 4
+_WRITE_MEMORY_S: Final = 1.0
+
+
+class Pace:
+    """Decides the length of a process's rounds. It samples the CPU time when it is asked, and so needs no timer."""
+
+    def __init__(self, limits: RoundLimits, clock: Clock, cpu_s: Callable[[], float]) -> None:
+        """``cpu_s`` returns the CPU time that the process has used."""
+        self.clock = clock
+        self.write_s = inf
+        """The duration of the fastest recent write, which excludes queueing. Infinite until one has been noted."""
+        self._gap_s_max = limits.length_ms_max / 1000
+        self._cpu_s = cpu_s
+        self._sampled_s = self._write_period_s = clock.monotonic()
+        self._sampled_cpu_s = cpu_s()
+        self._cores = 0.0
+        self._wanted_gap_s = 0.0
+        self._period_write_s = inf
+
+    def gap_s(self) -> float:
+        """Return the current length of a read round, which is 0 if work should not wait."""
+        if self.write_s < _FAST_WRITE_S:
+            return 0.0
+        return min(self.wanted_gap_s(), _WRITES_PER_ROUND * self.write_s)
+
+    def wanted_gap_s(self) -> float:
+        """Return the length that the CPU load alone calls for."""
+        now_s = self.clock.monotonic()
+        seconds = now_s - self._sampled_s
+        if seconds >= _SAMPLE_S:
+            cpu_s = self._cpu_s()
+            weight: float = 1.0 - 0.5 ** (seconds / _HALF_LIFE_S)
+            self._cores += weight * ((cpu_s - self._sampled_cpu_s) / seconds - self._cores)
+            self._sampled_s, self._sampled_cpu_s = now_s, cpu_s
+            shortage = (self._cores - _SPARE_CORES) / (_SHORT_CORES - _SPARE_CORES)
+            self._wanted_gap_s = self._gap_s_max * min(max(shortage, 0.0), 1.0)
+        return self._wanted_gap_s
+
+    def note_write(self, seconds: float) -> None:
+        """Take the time that a WAL has needed to make a write durable."""
+        now_s = self.clock.monotonic()
+        if now_s - self._write_period_s >= _WRITE_MEMORY_S:
+            self.write_s, self._period_write_s, self._write_period_s = self._period_write_s, inf, now_s
+        self._period_write_s = min(self._period_write_s, seconds)
+        self.write_s = min(self.write_s, seconds)
+
+
+class Round:
+    """Runs ``work`` on request, but at most once in ``share`` of a read round."""
+
+    def __init__(self, pace: Pace, work: Callable[[], None], share: float = 1.0) -> None:
+        self._pace = pace
+        self._work = work
+        self._share = share
+        self._ran_s = -inf
+        self._due: asyncio.Handle | None = None
+
+    def request(self) -> None:
+        """Run the work when the current round ends, or in the next event loop iteration if it already has."""
+        if self._due is None:
+            loop = asyncio.get_running_loop()
+            wait_s = self._ran_s + self._share * self._pace.gap_s() - self._pace.clock.monotonic()
+            self._due = loop.call_later(wait_s, self.run_now) if wait_s > 0 else loop.call_soon(self.run_now)
+
+    def run_now(self) -> None:
+        """Run the work, which satisfies all requests so far and starts a new round."""
+        self.cancel()
+        self._ran_s = self._pace.clock.monotonic()
+        self._work()
+
+    def cancel(self) -> None:
+        """Withdraw the requests so far."""
+        if self._due is not None:
+            self._due.cancel()
+            self._due = None
