@@ -1,25 +1,18 @@
 """The services and limits that a Fetch uses."""
 
-from collections import defaultdict
-
 from raylog.gateway.fetch.alarms import Alarms
+from raylog.gateway.fetch.feed import Feeds
+from raylog.gateway.fetch.feed_sources import FeedSources
 from raylog.gateway.fetch.plan_cache import PlanCache
-from raylog.gateway.fetch.pulse import LeaderPulse
 from raylog.gateway.fetch.share_sessions import ShareCursors
-from raylog.gateway.fetch.zone_tail import ZoneTail
 from raylog.gateway.leaders.budget import Budget
 from raylog.gateway.leaders.leaders import Leaders
 from raylog.gateway.leaders.router import Router
-from raylog.gateway.leaders.routing import RouteIndex
-from raylog.gateway.leaders.zone_traffic import node_zone
 from raylog.gateway.outages import Outages
 from raylog.gateway.zone_cache.peers import ZonePeers
-from raylog.model.ids import LeaderId
 from raylog.model.limits.gateway import GatewayLimits
 from raylog.model.runtime.clock import Clock, Random
 from raylog.model.runtime.logs import RoleLogger
-from raylog.model.settings.zone_prices import zone_prices
-from raylog.protocol.fetch_codec import EPOCH_MAX
 from raylog.protocol.wire import RequestHead
 from raylog.storage.reads.block_cache import BlockCache
 
@@ -43,8 +36,6 @@ class FetchServices:
         self.leaders = leaders
         self.block_cache = block_cache
         self.outages = outages
-        self._store_url = store_url
-        self._far: tuple[RouteIndex | None, frozenset[LeaderId]] = None, frozenset()
         self.limits = limits
         self.clock = clock
         self.rng = rng
@@ -56,30 +47,15 @@ class FetchServices:
         self.response_budget = Budget(limits.fetch_total_bytes_max)
         """The memory budget for records being read from the bucket, and for responses that clients have not read
         yet."""
-        self.tail = ZoneTail(leaders, peers, capacity_bytes=limits.tail_copies_bytes)
+        self.feeds = Feeds(FeedSources(leaders, peers, store_url, limits.peer_pause_s), limits, rng)
         self.alarms = Alarms()
-        self.pulses: defaultdict[LeaderId, LeaderPulse] = defaultdict(LeaderPulse)
         self.subscribed_partitions = 0
         self._last_number = 0
 
     def next_number(self) -> int:
-        """Return a positive 32-bit number that identifies a new subscription."""
-        self._last_number = self._last_number % EPOCH_MAX + 1
+        """Return a number that identifies a new subscription."""
+        self._last_number += 1
         return self._last_number
-
-    def is_far(self, leader_id: LeaderId) -> bool:
-        """Return whether the leader is in another zone and cross-zone traffic is charged for."""
-        routes = self.leaders.routes.index
-        if self._far[0] is not routes:
-            self._far = routes, self._far_leaders(routes)
-        return leader_id in self._far[1]
-
-    def _far_leaders(self, routes: RouteIndex) -> frozenset[LeaderId]:
-        own_zone = node_zone(routes, routes.own_node)
-        if own_zone is None or zone_prices(self._store_url, routes.config).is_crossing_free:
-            return frozenset()
-        leaders = routes.table.leaders.values()
-        return frozenset(each.leader_id for each in leaders if node_zone(routes, each.node_id) not in (None, own_zone))
 
 
 class FetchContext:

@@ -7,7 +7,7 @@ never change. Only the log's start and end offsets can be stale in a response fr
 - A plan is used while it still covers ``partition_max_bytes`` plus the read-ahead. Responses are then as large as the
   leader's would be, and the next plan arrives before read-ahead runs out.
 - A plan with aborted transactions is not cached, because each response must list the aborted transactions of its own
-  records. Nor is a plan that extends into a leader's tail cache, because those batches will soon be in the bucket.
+  records.
 - A request with a different leader epoch, or with a last fetched epoch (KIP-320), goes to the leader.
 - So does a request whose client may have seen a later end offset than the plan's (``gateway.clients.offset_order``).
 - Nothing is cached for a consumer that catches up with this fetch, as most do.
@@ -20,7 +20,6 @@ from typing import Final
 from raylog.gateway.fetch.answers import PlannedResponse
 from raylog.gateway.fetch.subscribed import Subscribed
 from raylog.model.runtime.clock import Clock
-from raylog.protocol.internal.reads import is_tail_key
 
 _PLANS_MAX: Final = 4096
 """The maximum number of cached plans across all connections. The oldest is evicted first."""
@@ -88,7 +87,7 @@ class PlanCache:
         """Cache a leader's plan. If it continues the previous one, mark it as sequential, which enables read-ahead."""
         kept, key = self._kept, _key(reader, entry)
         before = kept.pop(key, None)
-        if response.response.aborted_transactions or is_tail_key(response.plan.ranges[-1].key):
+        if response.response.aborted_transactions:
             return
         if before is not None and before.response.plan.onward(entry.position.fetch_offset) is not None:
             response.is_sequential = True

@@ -10,8 +10,6 @@
   then sent from the file. Otherwise the range is read and trimmed.
 - Batches in an upload are stored without offsets and leader epoch. Both are filled in here, in a copy.
 - Batches beyond the high watermark, or beyond the last stable offset for read_committed, are not returned.
-- A plan's last range may be in the tail cache of a leader process in another zone. That range is read through
-  ``raylog.gateway.fetch.zone_tail``.
 - If an object is missing because of object compaction or retention, the leader is asked once for a new plan. If that
   fails too, or the bucket is unavailable, the partition gets KAFKA_STORAGE_ERROR and the client retries.
 """
@@ -30,7 +28,6 @@ from raylog.model.runtime.tasks import discard_result, gather
 from raylog.protocol.batches.batch import HEADER_BYTES, BatchHeader, headers, read_bare_header
 from raylog.protocol.fetch_codec import PartitionKey
 from raylog.protocol.gather import FileRange, Part, RecordsParts
-from raylog.protocol.internal.reads import is_tail_key
 from raylog.storage.reads.block_cache import BlockCache
 from raylog.storage.reads.read_plan import ObjectRange, ReadPlan
 
@@ -248,13 +245,10 @@ def resolve_ranges(context: FetchContext, plan: ReadPlan, bounds: Bounds) -> Ran
 
 
 def begin_reads(context: FetchContext, found: Ranges, bounds: Bounds) -> list[asyncio.Future[list[memoryview]]]:
-    """Start reading the ranges that are not in the page cache, from the bucket or from the tail cache of a leader in
-    another zone."""
+    """Start reading the ranges that are not in the page cache."""
     services, is_behind = context.services, found.is_behind(bounds.end_offset)
     return [
-        services.tail.read(at, context.client_id)
-        if is_tail_key(at.key)
-        else services.block_cache.read(at.key, at.position, at.size_bytes, is_behind=is_behind)
+        services.block_cache.read(at.key, at.position, at.size_bytes, is_behind=is_behind)
         for at, part in zip(found.wanted, found.cached, strict=True)
         if part is None
     ]
@@ -303,9 +297,9 @@ def _may_go_whole(at: ObjectRange, bounds: Bounds) -> bool:
 def _is_stored_as_sent(at: ObjectRange) -> bool:
     """Return whether a read plan's byte range can be sent from the bucket to a client unchanged.
 
-    It cannot if it is in an upload, whose batches lack offsets and leader epoch, or in a leader's tail cache.
+    It cannot if it is in an upload, whose batches lack offsets and leader epoch.
     """
-    return at.missing_epoch < 0 and not is_tail_key(at.key)
+    return at.missing_epoch < 0
 
 
 def _from_page_cache(cache: BlockCache, at: ObjectRange, bounds: Bounds) -> Part | None:
@@ -377,7 +371,7 @@ def _after(plan: ReadPlan, bounds: Bounds, records: RecordsParts) -> Iterator[tu
     for at in plan.ranges:
         if at.last_offset < bounds.fetch_offset:
             continue
-        if given_bytes <= 0 and not is_tail_key(at.key):
+        if given_bytes <= 0:
             yield at.key, at.position, at.size_bytes
         given_bytes -= at.size_bytes
 

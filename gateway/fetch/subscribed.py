@@ -48,11 +48,9 @@ class Subscribed:
     __slots__ = (
         "block",
         "encoded",
-        "is_watched",
         "last",
         "last_s",
         "leader_id",
-        "named_in",
         "position",
         "rank",
         "raw",
@@ -70,10 +68,6 @@ class Subscribed:
         self.rank = rank
         """The partition's place in its block or, without a block, in the subscription."""
         self.leader_id = NO_LEADER
-        self.named_in = 0
-        """The number of the poll that gave the leader this position, or 0 if no result is expected from the leader."""
-        self.is_watched = False
-        """Whether the leader may be watching the partition, at any position."""
         self.last: PartitionResult | None = None
         """The offsets in the leader's last result without an error."""
         self.last_s: float | None = None
@@ -123,13 +117,6 @@ class Subscribed:
             self.last.high_watermark <= result.high_watermark
             and self.last.last_stable_offset <= result.last_stable_offset
         )
-
-    @property
-    def is_settled(self) -> bool:
-        """Whether the leader's last result shows the consumer at the high watermark, and no open transaction."""
-        if self.last is None or self.last_s is None:
-            return False
-        return self.last.last_stable_offset == self.position.fetch_offset == self.last.high_watermark
 
     def is_behind(self, read_committed: bool) -> bool:
         """Return whether the leader's last result shows records at the consumer's position."""

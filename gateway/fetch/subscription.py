@@ -15,13 +15,12 @@ from kio.schema.errors import ErrorCode
 
 from raylog.gateway.fetch.answers import PartitionResponse, PartitionResults, failed_partition
 from raylog.gateway.fetch.context import FetchContext
-from raylog.gateway.fetch.leader_feed import LeaderFeed
+from raylog.gateway.fetch.leader_reads import LeaderReads
 from raylog.gateway.fetch.subscribed import NO_LEADER, Block, Subscribed, SubscribedTopic, fetch_order
 from raylog.gateway.fetch.waiting import FetchWait
 from raylog.gateway.leaders.routing import RouteIndex
 from raylog.model.ids import LeaderId
 from raylog.protocol.fetch_codec import (
-    POLL_PARTITIONS_MAX,
     TOPIC_IDS_SINCE,
     PartitionResult,
     RawFetch,
@@ -42,7 +41,7 @@ class Subscription:
         self.is_kept = is_kept
         """Whether the subscription outlasts the current fetch."""
         self.is_outdated = False
-        """Whether the client may have seen later offsets than those that the feeds have."""
+        """Whether the client may have seen later offsets than those that the gateway has."""
         self.uses_topic_ids = context.version >= TOPIC_IDS_SINCE
         self.topics: dict[TopicKey, SubscribedTopic] = {}
         self.blocks: list[Block] = []
@@ -62,7 +61,7 @@ class Subscription:
         self._steps = 0
         self._blocks_by_bytes: dict[bytes, Block] = {}
         self._has_duplicates = False
-        self._feeds: dict[LeaderId, LeaderFeed] = {}
+        self._leaders: dict[LeaderId, LeaderReads] = {}
         self._refused: dict[Subscribed, ErrorCode] = {}
         self._unresolved: dict[SubscribedTopic, None] = {}
         """The topics to look up in the routing table and the ACLs."""
@@ -86,23 +85,19 @@ class Subscription:
 
     async def collect(self, request: RawFetch) -> dict[Subscribed, PartitionResponse]:
         """Wait as the request allows, and return the responses of the partitions that are not quiet, in fetch order."""
-        feeds = [feed for feed in self._feeds.values() if feed.entries]
-        if self.is_outdated:
-            self.is_outdated = False
-            for feed in feeds:
-                feed.forget_offsets()
-        if feeds:
+        leaders = [leader for leader in self._leaders.values() if leader.entries]
+        is_outdated, self.is_outdated = self.is_outdated, False
+        found: dict[Subscribed, PartitionResponse] = {}
+        if leaders:
             # As in Kafka, a denied topic does not end the wait. The client would otherwise fetch in a busy loop.
             max_wait_ms = 0 if any(not entry.topic.is_denied for entry in self._refused) else request.max_wait_ms
-            await FetchWait(
-                self._context, feeds, self._loop, max_wait_ms=max_wait_ms, min_bytes=request.min_bytes
-            ).run()
-        found: dict[Subscribed, PartitionResponse] = {}
-        for feed in feeds:
-            feed.finish(found)
+            wait = FetchWait(self._context, leaders, self._loop, max_wait_ms=max_wait_ms, min_bytes=request.min_bytes)
+            found = await wait.run(is_outdated=is_outdated)
+        if not self._refused:
+            return found
         for entry, code in self._refused.items():
             found[entry] = failed_partition(entry.position.partition, code)
-        return found if len(found) < 2 else {entry: found[entry] for entry in sorted(found, key=fetch_order)}
+        return {entry: found[entry] for entry in sorted(found, key=fetch_order)}
 
     def refuse_all(self, code: ErrorCode) -> dict[Subscribed, PartitionResponse]:
         return {each: failed_partition(each.position.partition, self._refused.get(each, code)) for each in self._all()}
@@ -116,11 +111,11 @@ class Subscription:
 
     def end_turns(self, results: dict[Subscribed, PartitionResult]) -> None:
         for entry, result in results.items():
-            if len(result.records) and entry.leader_id in self._feeds:
-                self._feeds[entry.leader_id].end_turn(entry)
+            if len(result.records) and entry.leader_id in self._leaders:
+                self._leaders[entry.leader_id].end_turn(entry)
 
     def close(self) -> None:
-        self._close_feeds()
+        self._close_leaders()
         self._drop_blocks()
         for topic in self.topics.values():
             topic.partitions = {}  # frees the partitions without the garbage collector
@@ -147,15 +142,15 @@ class Subscription:
             for entry in self._all():
                 entry.forget_encoding()
         if context.read_committed != before.read_committed:
-            self._close_feeds()
+            self._close_leaders()
             for entry in self._all():
                 entry.leader_id = NO_LEADER
                 self._unrouted[entry] = None
 
-    def _close_feeds(self) -> None:
-        for feed in self._feeds.values():
-            feed.close()
-        self._feeds = {}
+    def _close_leaders(self) -> None:
+        for leader in self._leaders.values():
+            leader.close()
+        self._leaders = {}
 
     async def _let_others_run(self) -> None:
         self._steps = 0
@@ -273,7 +268,7 @@ class Subscription:
         entry.move(self._codec.decode_position(entry.topic.key, raw), raw)
         self._steps += 1
         if entry.leader_id != NO_LEADER:
-            self._feeds[entry.leader_id].make_due(entry)
+            self._leaders[entry.leader_id].make_due(entry)
 
     def _remove(self, entry: Subscribed) -> None:
         self._unassign(entry)
@@ -317,8 +312,8 @@ class Subscription:
                 self._unresolved[topic] = None
                 self._start_over([topic.partitions[number] for number in numbers if number in topic.partitions])
         for leader_id in changes.leaders:
-            if leader_id in self._feeds:
-                self._start_over(list(self._feeds[leader_id].entries.values()))
+            if leader_id in self._leaders:
+                self._start_over(list(self._leaders[leader_id].entries.values()))
 
     def _authorize_again(self) -> None:
         self._unresolved.update(dict.fromkeys(self.topics.values()))
@@ -373,13 +368,12 @@ class Subscription:
         if code is not _NO_ERROR:
             self._refused[entry] = code
             return
-        if leader_id not in self._feeds:
-            subscribes = self.is_kept or self._size > POLL_PARTITIONS_MAX  # a large full fetch would stall the leader
-            self._feeds[leader_id] = LeaderFeed(self._context, leader_id, self.changed, subscribes=subscribes)
-        self._feeds[leader_id].add(entry)
+        if leader_id not in self._leaders:
+            self._leaders[leader_id] = LeaderReads(self._context, leader_id, self.changed)
+        self._leaders[leader_id].add(entry)
 
     def _unassign(self, entry: Subscribed) -> None:
         if entry.leader_id == NO_LEADER:
             self._refused.pop(entry, None)
         else:
-            self._feeds[entry.leader_id].remove(entry)
+            self._leaders[entry.leader_id].remove(entry)

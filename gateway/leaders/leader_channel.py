@@ -171,10 +171,6 @@ class LeaderChannel(RelayingProtocol):
         self._swept_s = clock.monotonic()
         self._resumed_s = -_NEVER
         """When a gap between two calls of ``expire`` last showed that the process had been suspended."""
-        self._lingering: list[Buffer] = []
-        """Frames that wait for others to share their write."""
-        self._linger_timer: asyncio.TimerHandle | None = None
-        self._linger_until_s = _NEVER
 
     @property
     def is_open(self) -> bool:
@@ -209,14 +205,12 @@ class LeaderChannel(RelayingProtocol):
         has_records: bool = True,
         chain: int = NO_CHAIN,
         late_check: LateCheck | None = None,
-        linger_s: float = 0.0,
     ) -> asyncio.Future[Buffer]:
         """Send a request to the leader, and return a future of the response frame.
 
         ``encode`` takes a correlation id and returns the encoded request. ``may_repeat`` marks the request as
         idempotent, so that it can be resent if its response is lost. A request is compressed only if ``has_records`` is
-        False. ``chain`` is the number of a Produce request's chain (``raylog.partition.produce_order``). A request
-        without records may wait ``linger_s`` for others to share its write, but is never overtaken.
+        False. ``chain`` is the number of a Produce request's chain (``raylog.partition.produce_order``).
         """
         if chain != self._chain:
             self._chain = chain
@@ -244,10 +238,7 @@ class LeaderChannel(RelayingProtocol):
                 self._buffered_since_s = self._clock.monotonic()
             self._buffered.append(request)
         self.budget.take(size_bytes)
-        if linger_s and self.is_open:
-            self._linger(buffers, linger_s)
-        else:
-            self._send_buffers(buffers, has_records)
+        self._send_buffers(buffers, has_records)
         return response
 
     def offer_compression(self) -> None:
@@ -391,23 +382,7 @@ class LeaderChannel(RelayingProtocol):
         with contextlib.suppress(OSError):  # without shared memory, requests go through the socket
             self.send(partial(encode_offer, memory.open())).add_done_callback(on_response)
 
-    def _linger(self, buffers: list[Buffer], linger_s: float) -> None:
-        self._lingering += buffers
-        until_s = self._clock.monotonic() + linger_s
-        if until_s < self._linger_until_s:
-            if self._linger_timer is not None:
-                self._linger_timer.cancel()
-            self._linger_timer, self._linger_until_s = self._loop.call_later(linger_s, self._send_lingering), until_s
-
-    def _send_lingering(self) -> None:
-        assert self._linger_timer is not None
-        self._linger_timer.cancel()
-        lingering, self._lingering, self._linger_timer, self._linger_until_s = self._lingering, [], None, _NEVER
-        self.write_compressed(lingering)
-
     def _send_buffers(self, buffers: list[Buffer], has_records: bool) -> None:
-        if self._lingering:
-            self._send_lingering()
         if self._not_yet_sent is not None:
             self._not_yet_sent.extend(buffers)
         elif self.is_compressing and not has_records:

@@ -27,7 +27,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from raylog.gateway.leaders.budget import Budget
-from raylog.gateway.leaders.leader_channel import Encode, Lane, LeaderChannel
+from raylog.gateway.leaders.leader_channel import Lane, LeaderChannel
 from raylog.gateway.leaders.produce_channel import ProduceChannel
 from raylog.gateway.leaders.routing import RouteFollower
 from raylog.gateway.leaders.zone_traffic import Link, ZoneTraffic, node_zone
@@ -41,7 +41,7 @@ from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.clock import Clock, Random
 from raylog.model.runtime.logs import RoleLogger, fields
 from raylog.model.runtime.patience import PatientTimeout, PatientTimer
-from raylog.model.runtime.tasks import discard_result, start_background, wait_and_discard
+from raylog.model.runtime.tasks import start_background, wait_and_discard
 from raylog.protocol.internal.connection import CHAIN_MAX, Origin, encode_ping
 from raylog.protocol.relay.relay import Relay
 from raylog.protocol.transport.frame_memory import FrameMemory
@@ -144,12 +144,6 @@ class LeaderChannels:
         if endpoint is None:
             raise StaleRouteError(f"Leader {leader_id} is not running.")
         return self._new_channel(endpoint, lane)
-
-    def notify(self, leader_id: LeaderId, lane: Lane, encode: Encode) -> None:
-        """Send a request about state that ends with the connection, if there is one, and ignore the response."""
-        channel = self._channels.get((leader_id, lane))
-        if channel is not None and not channel.is_closed:
-            channel.send(encode, has_records=False).add_done_callback(discard_result)
 
     def check_liveness(self, leader_id: LeaderId, lane: Lane) -> None:
         """Ping a slow leader in the background, on the connection that ``lane`` selects.

@@ -252,13 +252,13 @@ class Router:
             self._backlog.add(channel, REQUEST_BATCHES)
 
     def send_fetch(
-        self, leader_id: LeaderId, encode: Encode, *, timeout_s: float, linger_s: float = 0.0
+        self, leader_id: LeaderId, encode: Encode, *, timeout_s: float, may_repeat: bool
     ) -> asyncio.Future[Buffer]:
-        """Send a Fetch to a leader within ``linger_s``, and return a future of the response frame. Raises
-        StaleRouteError if the leader is stuck."""
+        """Send a Fetch to a leader, and return a future of the response frame. Raises StaleRouteError if the leader is
+        stuck. With ``may_repeat``, the request is resent if its connection is lost."""
         self.raise_if_stuck(leader_id, Lane.FETCH)
         channel = self._channels.channel(leader_id, Lane.FETCH)
-        return channel.send(encode, timeout_s=timeout_s, may_repeat=True, has_records=False, linger_s=linger_s)
+        return channel.send(encode, timeout_s=timeout_s, may_repeat=may_repeat, has_records=False)
 
     def budget(self, leader_id: LeaderId) -> Budget:
         """Return the budget that counts the bytes in flight to the leader."""

@@ -107,16 +107,18 @@ class ZonePeers:
     def has_failed(self, peer: GatewayEndpoint) -> bool:
         return peer not in self.live or self.live[peer].is_closed
 
-    async def ask(self, peer: GatewayEndpoint, kind: Kind, body: Sequence[Buffer], *, timeout_s: float) -> memoryview:
-        """Send a request to another gateway of the zone, and return the response body.
+    def ask(
+        self, peer: GatewayEndpoint, kind: Kind, body: Sequence[Buffer], *, timeout_s: float
+    ) -> asyncio.Future[memoryview]:
+        """Send a request to another gateway of the zone, and return a future of the response body.
 
-        Raises RetryError if that gateway rejects the request, fails or times out. A hung gateway is detected within
-        ``peer_silence_s_max``, even if the timeout is longer. A timeout also closes the connection.
+        The call or the future raises RetryError if that gateway rejects the request, fails or times out. A hung gateway
+        is detected within ``peer_silence_s_max``, even if the timeout is longer. A timeout closes the connection.
         """
         channel = self.live.get(peer)
         if channel is None:
             raise RetryError(f"Gateway {peer.index} of node '{peer.node_id}' is unavailable.")
-        return await channel.ask(kind, body, timeout_s)
+        return channel.ask(kind, body, timeout_s)
 
     def serve(self, kind: Kind, handler: Handler) -> None:
         """Register the handler for one kind of request from the zone's other gateways."""

@@ -27,9 +27,6 @@ NEW_SESSION_EPOCH: Final = 0
 FINAL_EPOCH: Final = -1
 FIRST_EPOCH: Final = 1
 EPOCH_MAX: Final = 2**31 - 1
-POLL_PARTITIONS_MAX: Final = 1000
-"""A poll of a subscription names at most this many partitions, and its response adds at most as many others. A large
-subscription therefore takes turns with the leader's producers."""
 
 _LOG_START_SINCE: Final = 5
 _SESSIONS_SINCE: Final = 7
@@ -59,8 +56,8 @@ _FROM_BYTES: Final = int.from_bytes
 _READ_COMMITTED: Final = 1
 _MINUS_ONE: Final = _I32.pack(-1)
 _ID_BYTES: Final = 16
-_PARK_TAG: Final = 20_000
-_PARK_TAGS: Final = b"\1" + uvarint(_PARK_TAG) + b"\0"
+_POLL_TAG: Final = 20_001
+_POLL_TAGS_START: Final = b"\1" + uvarint(_POLL_TAG)
 _SPARSE_TAG: Final = 20_000
 _SPARSE_TAGS: Final = b"\1" + uvarint(_SPARSE_TAG) + b"\0"
 _STRING_BYTES_MAX: Final = 32_767
@@ -126,8 +123,8 @@ class RawFetch:
         """The elements of the request's list of topics, with all tagged fields removed. A topic may have several."""
         self.forgotten: list[PartitionKey] = []
         self.rack_id = ""
-        self.may_park = False
-        """Whether a poll has the tagged field that lets it park (``raylog.protocol.internal.reads``)."""
+        self.poll = b""
+        """A poll of a leader's feed (``raylog.protocol.internal.feed``)."""
 
     @property
     def is_full(self) -> bool:
@@ -204,9 +201,7 @@ class PartitionResult:
 class FetchResults:
     """A Fetch response that a leader is about to send."""
 
-    def __init__(self, session_id: int, error: ErrorCode = _NO_ERROR) -> None:
-        self.session_id = session_id
-        self.error = error
+    def __init__(self) -> None:
         self.topics: list[tuple[TopicKey, list[PartitionResult]]] = []
         self.has_partition_error = False
         self.has_plan = False
@@ -222,15 +217,6 @@ class FetchResults:
             self.has_plan = True
         elif len(result.records):
             self.has_records = True
-
-
-class Fetched:
-    """A Fetch response that a gateway has received from a leader."""
-
-    def __init__(self) -> None:
-        self.has_session_error = False
-        self.session_id: int = NO_SESSION
-        self.results: dict[PartitionKey, PartitionResult] = {}
 
 
 class FetchCodec:
@@ -289,21 +275,14 @@ class FetchCodec:
                 at += size
         return positions
 
-    def encode_topics(self, positions: Iterable[Position], log_starts: list[int] | None = None) -> list[bytes]:
-        """Encode partitions for ``RawFetch.topics`` in a flexible version, optionally with their log start offsets."""
-        return self._grouped(
-            [(each.topic, _packed(each, log_starts[at] if log_starts else -1)) for at, each in enumerate(positions)]
-        )
+    def encode_topics(self, positions: Iterable[Position]) -> list[bytes]:
+        """Encode partitions for ``RawFetch.topics`` in a flexible version."""
+        return self._grouped([(each.topic, _packed(each)) for each in positions])
 
     def encode_request(self, request: RawFetch, client_id: str, correlation_id: int) -> list[Buffer]:
         """Encode a request in a flexible version, as buffers to send."""
         assert self._is_flexible, self._version
         name = client_id.encode()
-        forgotten = (
-            self._grouped([(topic, _I32.pack(number)) for topic, number in request.forgotten])
-            if request.forgotten
-            else []
-        )
         frame = b"".join(
             [
                 _REQUEST_HEAD.pack(FETCH_KEY, self._version, correlation_id, len(name)) + name + self._no_tags,
@@ -318,9 +297,9 @@ class FetchCodec:
                 ),
                 self._length(len(request.topics)),
                 b"".join(request.topics),
-                self._length(len(forgotten)),
-                b"".join(forgotten),
-                self._string(request.rack_id) + (_PARK_TAGS if request.may_park else self._no_tags),
+                self._length(0),  # no forgotten topics
+                self._string(request.rack_id)
+                + (_POLL_TAGS_START + uvarint(len(request.poll)) + request.poll if request.poll else self._no_tags),
             ]
         )
         return [_I32.pack(len(frame)) + frame]
@@ -353,7 +332,9 @@ class FetchCodec:
         if self._version >= _RACKS_SINCE:
             request.rack_id = reader.string()
         for _ in range(reader.tag_count()):
-            request.may_park |= reader.tagged()[0] == _PARK_TAG
+            tag, value = reader.tagged()
+            if tag == _POLL_TAG:
+                request.poll = bytes(value)
         return request
 
     def _raw_topic(self, frame: bytes, reader: "_Reader") -> bytes:
@@ -408,8 +389,7 @@ class FetchCodec:
     def encode_response(self, correlation_id: int, response: FetchResults) -> list[Part]:
         """Encode a leader's response as buffers to send, without copying large records."""
         buffer = FrameBuffer()
-        start = self.response_start(correlation_id, 0, response.error, response.session_id, len(response.topics))
-        buffer.write(start)
+        buffer.write(self.response_start(correlation_id, 0, _NO_ERROR, NO_SESSION, len(response.topics)))
         for topic, results in response.topics:
             buffer.write(self.topic_start(topic, len(results)))
             for result in results:
@@ -420,7 +400,7 @@ class FetchCodec:
         buffer.write(self._no_tags)
         return buffer.finish()
 
-    def decode_response(self, frame: Buffer) -> Fetched:
+    def decode_response(self, frame: Buffer) -> dict[PartitionKey, PartitionResult]:
         """Decode a leader's response without copying large records. Raises InvalidError."""
         try:
             return self._decoded(frame)
@@ -458,23 +438,20 @@ class FetchCodec:
             return usual[: -_I32.size] + _I32.pack(_READ_PLAN_REPLICA)
         return usual
 
-    def _decoded(self, frame: Buffer) -> Fetched:
+    def _decoded(self, frame: Buffer) -> dict[PartitionKey, PartitionResult]:
         reader = _Reader(frame, is_flexible=self._is_flexible)
         reader.at = 4  # after the correlation id
         reader.skip_tags()
-        reader.at += 4  # the throttle time
-        fetched = Fetched()
-        if self._version >= _SESSIONS_SINCE:
-            code, fetched.session_id = _ERROR_AND_SESSION.unpack_from(frame, reader.skip(6))
-            fetched.has_session_error = code != 0
+        reader.skip(10 if self._version >= _SESSIONS_SINCE else 4)  # the throttle time, error code and session id
+        results: dict[PartitionKey, PartitionResult] = {}
         for _ in range(reader.length()):
             key = self._topic_key(reader)
             for _ in range(reader.length()):
                 result = self._partition(reader)
-                fetched.results[key, result.index] = result
+                results[key, result.index] = result
             reader.skip_tags()
         reader.skip_tags()
-        return fetched
+        return results
 
     def _partition(self, reader: "_Reader") -> PartitionResult:
         if self._version >= _LOG_START_SINCE:
@@ -586,10 +563,8 @@ def int32_at(data: bytes, at: int) -> int:
     return ((data[at] ^ 0x80) - 0x80) * 0x1000000 + (data[at + 1] << 16 | data[at + 2] << 8 | data[at + 3])
 
 
-def _packed(at: Position, log_start: int) -> bytes:
-    return _WANTED.pack(
-        at.partition, at.current_leader_epoch, at.fetch_offset, at.last_fetched_epoch, log_start, at.max_bytes
-    )
+def _packed(at: Position) -> bytes:
+    return _WANTED.pack(at.partition, at.current_leader_epoch, at.fetch_offset, at.last_fetched_epoch, -1, at.max_bytes)
 
 
 _CODECS: Final = [FetchCodec(version) for version in range(_VERSION_MAX + 1)]

@@ -1,19 +1,22 @@
 """Builds the read plans with which a leader tells a gateway where a partition's batches are."""
 
-from collections.abc import Sequence
 from typing import Final
 
 from raylog.leader.partitions.hosted import HostedPartition
-from raylog.leader_log.row_location import object_range
-from raylog.model.ids import LeaderId
+from raylog.leader_log.row_location import object_key, object_range
+from raylog.model.runtime.clock import Clock
 from raylog.partition.offset_index import OffsetIndex
 from raylog.partition.outcomes import FetchBounds
-from raylog.protocol.internal.reads import TailKey
+from raylog.protocol.gather import FILE_BYTES_MIN
 from raylog.storage.reads.read_plan import ObjectRange
+from raylog.storage.stores.object_store import ObjectStore
 
 _RANGES_MAX: Final = 4096
 """The most ranges in a plan, however small they are. Encoding or decoding this many blocks an event loop for a few
 milliseconds."""
+_CLOSE_BEHIND_MS: Final = 10_000
+"""A consumer counts as close behind the producers while it reads records younger than this. Older records may be read
+repeatedly, so they are better served from a file even if the first reader has to wait for the disk."""
 
 
 def bucket_ranges(index: OffsetIndex, bounds: FetchBounds, max_bytes: int) -> list[ObjectRange]:
@@ -25,26 +28,19 @@ def bucket_ranges(index: OffsetIndex, bounds: FetchBounds, max_bytes: int) -> li
     return [object_range(row) for row in rows[:_RANGES_MAX]]
 
 
-def tail_range(
-    leader_id: LeaderId, hosted: HostedPartition, first_offset: int, end_offset: int, size_bytes: int
-) -> ObjectRange:
-    """Return a plan entry that refers to batches in this leader's tail cache."""
-    key = TailKey(leader_id, *hosted.partition, hosted.core.leader_epoch)
-    return ObjectRange(key.encode(), 0, size_bytes, first_offset, end_offset - 1)
+def prefers_plan(store: ObjectStore, clock: Clock, hosted: HostedPartition, offset: int, *, is_far: bool) -> bool:
+    """Return whether a gateway should get a read plan even if the tail cache has the batches from ``offset`` on.
 
-
-def tail_after(
-    leader_id: LeaderId, hosted: HostedPartition, bounds: FetchBounds, ranges: Sequence[ObjectRange], max_bytes: int
-) -> list[ObjectRange]:
-    """Return an extra read plan entry for the unflushed batches in the leader's tail cache, as a one-element list.
-
-    ``ranges`` is the plan so far, which points into the bucket. Return an empty list unless the batch after those
-    ranges is both unflushed and cached. Also return an empty list if that batch would take the plan beyond
-    ``max_bytes``.
+    A gateway in another zone reads all flushed batches from the bucket. If the bucket is a local directory, any gateway
+    can send a large run straight from its file, unless the run is very recent and would have to be read from disk. In
+    that case, this also tells the store to expect a read, so that it can keep new objects in the page cache.
     """
-    offset = ranges[-1].last_offset + 1
-    if not hosted.tail.start_offset <= offset == hosted.core.flushed_end_offset < bounds.end_offset:
-        return []
-    left_bytes = max_bytes - sum(at.size_bytes for at in ranges)
-    _, size_bytes, end_offset = hosted.tail.read(offset, bounds.end_offset, left_bytes, at_least_one=False)
-    return [tail_range(leader_id, hosted, offset, end_offset, size_bytes)] if size_bytes else []
+    core = hosted.core
+    if offset >= core.flushed_end_offset:
+        return False
+    if is_far or not store.has_files:
+        return is_far
+    row = core.index[core.index.row_of(offset)]
+    if row.first_offset != offset or row.size_bytes < FILE_BYTES_MIN:
+        return False
+    return store.expect_read(object_key(row)) or clock.wall_ms() - row.max_timestamp_ms > _CLOSE_BEHIND_MS

@@ -9,7 +9,7 @@ from typing import Final
 
 from raylog.leader.flush.write_buffer import Cut
 from raylog.model.runtime.buffers import Buffer
-from raylog.protocol.fetch_codec import NO_SESSION, FetchResults, PartitionResult
+from raylog.protocol.fetch_codec import FetchResults, PartitionResult
 from raylog.protocol.gather import RecordsParts
 from raylog.protocol.internal.reads import SlotRead
 from raylog.storage.slot_format import RECORD_BYTES
@@ -38,7 +38,7 @@ class RecentSlots:
 
     def serve(self, wanted: SlotRead) -> FetchResults:
         """Return the response to a slot read."""
-        result, response = PartitionResult(0), FetchResults(NO_SESSION)
+        result, response = PartitionResult(0), FetchResults()
         result.records = RecordsParts(self.read(wanted.slot, wanted.start, wanted.length))
         response.add(None, result)
         return response

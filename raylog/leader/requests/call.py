@@ -7,6 +7,7 @@ from kio.static.protocol import Payload
 
 from raylog.partition.produce_order import AppendOrder
 from raylog.protocol.fetch_codec import FetchResults
+from raylog.protocol.internal.feed import Updates
 from raylog.protocol.wire import RequestHead
 
 
@@ -17,7 +18,7 @@ class Responder(Protocol):
     """Keeps the batches that arrive on this connection in order."""
     closed: asyncio.Future[None]
 
-    def respond(self, head: RequestHead, response: Payload | FetchResults) -> None:
+    def respond(self, head: RequestHead, response: Payload | FetchResults | Updates) -> None:
         """Encode and send a response. Does nothing if the connection has closed."""
         ...
 
@@ -50,7 +51,7 @@ class Call:
         self.chain = chain
         """For Produce, the number of the request's chain (``raylog.partition.produce_order``)."""
 
-    def respond(self, response: Payload | FetchResults | bytes) -> None:
+    def respond(self, response: Payload | FetchResults | Updates | bytes) -> None:
         """Send a response object or an encoded frame. Handlers use this when they do not return the response."""
         if isinstance(response, bytes):
             self.connection.respond_encoded(self.head, response)

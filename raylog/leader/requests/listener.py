@@ -46,6 +46,7 @@ from raylog.protocol.internal.connection import (
     encode_failure,
     has_error,
 )
+from raylog.protocol.internal.feed import Updates
 from raylog.protocol.internal.requests import read_leader_request
 from raylog.protocol.internal.writes import ResultTable, Row, decode_batches, is_batch_table
 from raylog.protocol.produce_results import BatchResult, failure
@@ -291,7 +292,7 @@ class LeaderConnection(RelayingProtocol):
             if response is not None:
                 self.respond(call.head, response)  # type: ignore[arg-type]
 
-    def respond(self, head: RequestHead, response: Payload | FetchResults) -> None:
+    def respond(self, head: RequestHead, response: Payload | FetchResults | Updates) -> None:
         if self.is_closed or self._listener.is_stopped:
             return
         try:
@@ -302,7 +303,7 @@ class LeaderConnection(RelayingProtocol):
         size_bytes = sum([len(buffer) for buffer in buffers])
         if size_bytes > self._response_bytes_max:
             self._reject(head, f"The response has {size_bytes} bytes: raise the limit gateway.leader_frame_bytes_max.")
-        elif self.is_compressing and not (isinstance(response, FetchResults) and response.has_records):
+        elif self.is_compressing and not (isinstance(response, (Updates, FetchResults)) and response.has_records):
             self.write_compressed(buffers)
         else:
             self.write(buffers)
@@ -466,7 +467,9 @@ class Listener:
             self._node_listener.close()
 
 
-def _encode(head: RequestHead, response: Payload | FetchResults) -> list[Part]:
+def _encode(head: RequestHead, response: Payload | FetchResults | Updates) -> list[Part]:
+    if isinstance(response, Updates):
+        return response.encode(head.correlation_id)
     if isinstance(response, FetchResults):
         flags = (PLAN_BIT if response.has_plan else 0) | (ERROR_BIT if response.has_partition_error else 0)
         return fetch_codec(head.api_version).encode_response(head.correlation_id | flags, response)

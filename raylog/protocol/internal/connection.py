@@ -25,7 +25,7 @@ Frames that are not Kafka's start with a byte with which no request or response 
 - 0xff: the greeting, and the offer of shared memory and references to it (``raylog.protocol.transport.frame_memory``).
 
 A role learns that its peer supports shared memory from the greeting, compression from ``OFFER_BIT``, failure frames
-from the first correlation id, and subscriptions from the session id (``reads``). Every other ability follows from the
+from the first correlation id, and the feed from the response to a poll (``feed``). Every other ability follows from the
 cluster's metadata version (``raylog.model.features``), and so must each new one.
 """
 

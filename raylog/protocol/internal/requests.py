@@ -1,6 +1,6 @@
 """Decodes a request to a leader process into a typed request, so that no handler parses a client id.
 
-- Fetch becomes a ``LeaderFetch`` or a ``SlotRead``.
+- Fetch becomes a ``LeaderFetch``, a ``Poll`` or a ``SlotRead``.
 - A request for a coordinator becomes a ``CoordinatorRequest``, or one of its subclasses.
 - Any other request stays as ``read_any_request`` decodes it, which does not copy a Produce request's records.
 """
@@ -11,7 +11,8 @@ from typing import Any, Final
 from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.fetch_codec import FETCH_KEY, RawFetch, fetch_codec
 from raylog.protocol.internal.coordination import ClientContext, JoinsInSource, unpack_topic_ids, unqualified
-from raylog.protocol.internal.reads import FarFetch, SlotRead
+from raylog.protocol.internal.feed import decode_poll
+from raylog.protocol.internal.reads import PLAN_IDS, FarFetch, SlotRead
 from raylog.protocol.internal.versions import JOIN_IN_SOURCE, Api
 from raylog.protocol.kafka.offsets import OffsetCommitRequestTopic, TxnOffsetCommitRequestTopic
 from raylog.protocol.list_offsets_codec import read_any_request
@@ -24,25 +25,16 @@ _TOPIC_CLASSES: Final[dict[int, Any]] = {
     Api.TXN_OFFSET_COMMIT: TxnOffsetCommitRequestTopic,
 }
 _set_frozen: Final[Any] = object.__setattr__
-_PLANS: Final[str] = FarFetch.PLANS.value
-_BOUNDS: Final[str] = FarFetch.BOUNDS.value
-_BATCHES: Final[str] = FarFetch.BATCHES.value
 _SLOT: Final[str] = FarFetch.SLOT.value
 
 
 class LeaderFetch:
-    """A full fetch, a poll or a tail read."""
-
-    __slots__ = ("body", "is_far", "wants_batches", "wants_bounds")
+    __slots__ = ("body", "is_far")
 
     def __init__(self, body: RawFetch, client_id: str) -> None:
         self.body = body
-        self.wants_bounds = client_id == _BOUNDS
-        """Whether a plan should also cover the unflushed batches, with a range of the tail cache."""
-        self.is_far = self.wants_bounds or client_id == _PLANS
+        self.is_far = client_id in PLAN_IDS
         """Whether the gateway is in another zone, and wants plans."""
-        self.wants_batches = client_id == _BATCHES
-        """Whether this is a tail read, which stops at each position's ``log_start_offset``."""
 
 
 class CoordinatorRequest:
@@ -79,6 +71,8 @@ def read_leader_request(frame: Buffer, head: RequestHead) -> Any:
     if head.api_key == FETCH_KEY:
         codec, client_id = fetch_codec(head.api_version), head.client_id or ""
         body = codec.decode_request(frame, head.body_start)
+        if body.poll:
+            return decode_poll(body.poll)
         if client_id == _SLOT:  # a consumer behind a gateway of an earlier release may have this client id too
             positions = codec.decode_positions(body)
             if len(positions) == 1 and positions[0].topic is None:
