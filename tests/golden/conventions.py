@@ -13,7 +13,7 @@ from kio.schema.errors import ErrorCode
 
 from raylog.leader.requests.listener import _encode
 from raylog.protocol.fetch_codec import FetchResults, PartitionResult, Position, RawFetch, fetch_codec
-from raylog.protocol.internal import connection, coordination, reads, versions, writes
+from raylog.protocol.internal import connection, coordination, feed, reads, versions, writes
 from raylog.protocol.internal.requests import read_leader_request
 from raylog.protocol.kafka import groups, offsets, transactions
 from raylog.protocol.produce_results import BatchResult
@@ -21,14 +21,13 @@ from raylog.protocol.transport.frame_compression import CompressingProtocol, is_
 from raylog.protocol.transport.frame_memory import BLOCK_BYTES, FrameMemory, encode_offer, is_offer
 from raylog.protocol.transport.frame_references import Span, decode_reference
 from raylog.protocol.values import ms
-from raylog.protocol.wire import RequestHead, encode_request, read_response, request_head, response_correlation_id
+from raylog.protocol.wire import RequestHead, decode_request, encode_request, read_response, request_head, response_correlation_id
 from raylog.storage.reads.read_plan import ObjectRange, decode_read_plan, encode_read_plan
 from tests.golden.golden import Golden
 
 ID = connection.FIRST_CORRELATION_ID + 7
 TOPIC_ID = UUID("00112233-4455-6677-8899-aabbccddeeff")
 ORIGIN = connection.Origin(b"gateway", 3)
-TAIL = reads.TailKey(3, TOPIC_ID, 2, 5)
 SLOT = reads.SlotRead(42, 64, 1000)
 FROM_LEADER = coordination.ClientContext(client_id="", host="", api_version=5, partition_count=50)
 CLIENT = replace(FROM_LEADER, client_id="app/1", host="192.0.2.7")
@@ -140,45 +139,93 @@ def read_compressed(data: bytes) -> list[int | None]:
     return asyncio.run(inflate())
 
 
-def poll(name: str, version: int, topic: str | int, client_id: str, *, is_far: bool, wants_bounds: bool) -> Golden:
-    codec, body = fetch_codec(version), RawFetch(500, 1, 2**20, read_committed=True)
-    body.session_id, body.session_epoch = 11, 1
-    body.topics = codec.encode_topics([Position(topic, 2, 100, 1000)])
-    read = typed("is_far", "wants_bounds", "wants_batches", "body.session_id", "body.session_epoch")
-    value = "LeaderFetch", is_far, wants_bounds, False, 11, 1
-    return frame(name, partial(codec.encode_request, body, client_id, ID), read, value)
-
-
-def parking_poll() -> Golden:
-    codec, body = fetch_codec(versions.FETCH_BY_ID), RawFetch(500, 1, 2**20, read_committed=True)
-    body.session_id, body.session_epoch, body.may_park = 11, 2, True
-    body.topics = codec.encode_topics([Position(TOPIC_ID.int, 2, 100, 1000)], [40])
-    write = partial(codec.encode_request, body, "app", ID)
-    return frame("poll-that-may-park", write, typed("body.may_park"), ("LeaderFetch", True))
-
-
-def read_tail_request(data: bytes) -> tuple[Any, ...]:
+def read_fetch(data: bytes) -> tuple[Any, ...]:
     request = decoded(data)
-    (at,) = fetch_codec(versions.FETCH_BY_ID).decode_positions(request.body)
-    return request.wants_batches, request.is_far, at.current_leader_epoch, at.fetch_offset, at.log_start_offset
+    (at,) = fetch_codec(request_head(data).api_version).decode_positions(request.body)
+    return type(request).__name__, request.is_far, at.topic, at.partition, at.fetch_offset
+
+
+def plain_fetch(name: str, write: Callable[[], Any] | None, topic: str | int, *, is_far: bool) -> Golden:
+    return frame(name, write, read_fetch, ("LeaderFetch", is_far, topic, 2, 100))
+
+
+def write_fetch_for_plans() -> Any:
+    codec, body = fetch_codec(versions.FETCH_BY_ID), RawFetch(0, 0, 2**20, read_committed=True)
+    body.topics = codec.encode_topics([Position(TOPIC_ID.int, 2, 100, 1000)])
+    return codec.encode_request(body, reads.FarFetch.PLANS, ID)
+
+
+_POLL = {"subscription": 2**52 + 1, "is_first": True, "is_far": False, "wait_ms": 500, "gap_ms": 10}
+_POLL_REST = {"bytes_max": 2**20, "client_id": "app"}
+_CHANGES = [
+    {"key": (TOPIC_ID.int, 2), "offset": 100, "wants_records": True},
+    {"key": (TOPIC_ID.int, 3), "offset": feed.NO_OFFSET, "wants_records": False},
+]
+_OFFSETS = {"leader_epoch": 5, "high_watermark": 110, "last_stable_offset": 105, "log_start_offset": 40}
+_NO_RECORDS = {"first_offset": 110, "records": b"", "is_read_plan": False, "is_sparse": False, "aborted": ()}
+_UPDATES: list[Any] = [
+    _OFFSETS | _NO_RECORDS | {"first_offset": 100, "records": b"batches", "is_sparse": True, "aborted": [(1000, 90)]},
+    _OFFSETS | _NO_RECORDS | {"first_offset": 101, "records": b"plan", "is_read_plan": True},
+    _OFFSETS | _NO_RECORDS,
+    _NO_RECORDS | dict.fromkeys([*_OFFSETS, "first_offset"], -1),
+]
+
+
+def write_feed_poll() -> Any:
+    poll, body = feed.Poll(**_POLL), RawFetch(0, 0, 0, read_committed=False)
+    for name, value in _POLL_REST.items():
+        setattr(poll, name, value)
+    poll.changes = [feed.Change(**change) for change in _CHANGES]
+    body.poll = poll.encode()
+    return fetch_codec(versions.FETCH_BY_ID).encode_request(body, "", ID)
+
+
+def read_feed_poll(data: bytes) -> tuple[Any, ...]:
+    """For the general codec, and so for leaders of earlier releases, it must be a Fetch that does not wait."""
+    poll, plain = decoded(data), decode_request(data)[1]
+    changes = [{name: getattr(change, name) for name in _CHANGES[0]} for change in poll.changes]
+    return {name: getattr(poll, name) for name in _POLL | _POLL_REST}, changes, plain.topics, plain.max_wait
+
+
+def write_feed_updates() -> Any:
+    response = feed.Updates(feed.OK, 12)
+    for partition, values in enumerate(_UPDATES):
+        response.updates.append(update := feed.Update((TOPIC_ID.int, partition)))
+        for name, value in values.items():
+            setattr(update, name, value)
+    return _encode(RequestHead(1, versions.FETCH_BY_ID, ID, "", 0), response)
+
+
+def read_feed_updates(data: bytes) -> tuple[Any, ...]:
+    response = feed.decode_updates(data)
+    assert [each.key for each in response.updates] == [(TOPIC_ID.int, number) for number in range(len(_UPDATES))]
+    updates = [{name: getattr(each, name) for name in _UPDATES[0]} for each in response.updates]
+    return response_correlation_id(data), response.status, response.number, updates
+
+
+def feed_status(name: str, status: int) -> Golden:
+    return frame(name, partial(feed.Updates(status).encode, ID), lambda data: feed.decode_updates(data).status, status)
 
 
 def write_plan_and_error() -> Any:
-    planned, results = PartitionResult(2), FetchResults(11)
-    planned.records, planned.is_read_plan = encode_read_plan([ObjectRange(TAIL.encode(), 0, 1000, 100, 109)]), True
+    planned, results = PartitionResult(2), FetchResults()
+    planned.records, planned.is_read_plan = encode_read_plan([ObjectRange("object", 0, 1000, 100, 109)]), True
     results.add(TOPIC_ID.int, planned)
     results.add(TOPIC_ID.int, PartitionResult(3, error_code=ErrorCode.not_leader_or_follower))
     return _encode(RequestHead(1, versions.FETCH_BY_ID, ID, "", 0), results)
 
 
-def read_plan_and_error(data: bytes) -> tuple[Any, ...]:
-    planned = read_response(1, versions.FETCH_BY_ID, data).responses[0].partitions[0]
-    (at,) = decode_read_plan(planned.records)
-    return response_correlation_id(data), planned.preferred_read_replica, reads.TailKey.decode(at.key)
+def plan_and_error(name: str, write: Callable[[], Any] | None, key: str) -> Golden:
+    def read(data: bytes) -> tuple[Any, ...]:
+        planned = read_response(1, versions.FETCH_BY_ID, data).responses[0].partitions[0]
+        (at,) = decode_read_plan(planned.records)
+        return response_correlation_id(data), planned.preferred_read_replica, at.key
+
+    return frame(name, write, read, (ID | connection.PLAN_BIT | connection.ERROR_BIT, -2, key))
 
 
 def write_sparse_records() -> Any:
-    sparse, results = PartitionResult(2), FetchResults(11)
+    sparse, results = PartitionResult(2), FetchResults()
     sparse.records, sparse.is_sparse = b"batches", True
     results.add(TOPIC_ID.int, sparse)
     return _encode(RequestHead(1, versions.FETCH_BY_ID, ID, "", 0), results)
@@ -186,7 +233,7 @@ def write_sparse_records() -> Any:
 
 def read_sparse_records(data: bytes) -> tuple[Any, ...]:
     """The general codec, which earlier releases use, must ignore the tag."""
-    (result,) = fetch_codec(versions.FETCH_BY_ID).decode_response(data).results.values()
+    (result,) = fetch_codec(versions.FETCH_BY_ID).decode_response(data).values()
     return result.is_sparse, bytes(read_response(1, versions.FETCH_BY_ID, data).responses[0].partitions[0].records)
 
 
@@ -247,23 +294,21 @@ CONVENTIONS = [
         typed("topics"),
         ("OffsetForLeaderEpochRequest", ()),
     ),
-    poll("poll", versions.FETCH_BY_NAME, "orders", "app", is_far=False, wants_bounds=False),
-    parking_poll(),
-    poll("poll-for-plans", versions.FETCH_BY_ID, TOPIC_ID.int, reads.FarFetch.PLANS, is_far=True, wants_bounds=False),
-    poll("poll-for-bounds", versions.FETCH_BY_ID, TOPIC_ID.int, reads.FarFetch.BOUNDS, is_far=True, wants_bounds=True),
-    frame(
-        "plan-and-error",
-        write_plan_and_error,
-        read_plan_and_error,
-        (ID | connection.PLAN_BIT | connection.ERROR_BIT, -2, TAIL),
-    ),
-    frame("sparse-records", write_sparse_records, read_sparse_records, (True, b"batches")),
-    frame(
-        "tail-read",
-        lambda: fetch(reads.tail_request([reads.TailRead(TAIL, 100, 109, 1000)]), reads.FarFetch.BATCHES),
-        read_tail_request,
-        (True, False, 5, 100, 110),
-    ),
+    # Earlier releases have a subscription for each consumer. Their polls and tail reads are now plain fetches.
+    plain_fetch("poll", None, "orders", is_far=False),
+    plain_fetch("poll-that-may-park", None, TOPIC_ID.int, is_far=False),
+    plain_fetch("poll-for-plans", None, TOPIC_ID.int, is_far=True),
+    plain_fetch("poll-for-bounds", None, TOPIC_ID.int, is_far=True),
+    plain_fetch("tail-read", None, TOPIC_ID.int, is_far=False),
+    plan_and_error("plan-and-error", None, f"\x003/{TOPIC_ID.hex}/2/5"),
+    frame("sparse-records", None, read_sparse_records, (True, b"batches")),
+    plain_fetch("fetch-for-plans", write_fetch_for_plans, TOPIC_ID.int, is_far=True),
+    plan_and_error("plan-and-error-without-session", write_plan_and_error, "object"),
+    frame("sparse-records-without-session", write_sparse_records, read_sparse_records, (True, b"batches")),
+    frame("feed-poll", write_feed_poll, read_feed_poll, (_POLL | _POLL_REST, _CHANGES, (), ms(0))),
+    frame("feed-updates", write_feed_updates, read_feed_updates, (ID, feed.OK, 12, _UPDATES)),
+    feed_status("feed-lost", feed.LOST),
+    feed_status("feed-declined", feed.DECLINED),
     frame("slot-read", lambda: fetch(reads.slot_request(SLOT), reads.FarFetch.SLOT), decoded, SLOT),
     frame(
         "client-context",

@@ -1,9 +1,7 @@
 """Consumers whose leaders are in other zones: what they receive, when, and how much of it crosses zones."""
 
-import asyncio
 import itertools
 import os
-import threading
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -14,18 +12,16 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from kio.schema.errors import ErrorCode
 
-from raylog.gateway.fetch import leader_requests, zone_tail
-from raylog.gateway.fetch.zone_tail import ZoneTail
 from raylog.gateway.leaders.crossings import Crossings
-from raylog.gateway.zone_cache.frames import Kind
+from raylog.leader.read.feed import LeaderFeed
 from raylog.leader.read.fetch import Fetcher
 from raylog.model.crossings import Cause
 from raylog.model.limits import Limits
 from raylog.protocol.batches.batch import headers
 from raylog.protocol.batches.records import decode_records
-from raylog.protocol.internal.reads import INLINE_BYTES_MAX, FarFetch
+from raylog.protocol.internal.reads import FAR_FETCH_IDS
 from raylog.protocol.values import ms
-from tests.harness.cluster import PATIENCE_S, running
+from tests.harness.cluster import running
 from tests.harness.group_connection import Connection
 from tests.harness.load import until
 from tests.harness.share_member import ShareMember
@@ -37,12 +33,6 @@ pytestmark = pytest.mark.long
 ZONES = ("east", "middle", "west")
 TOPIC = "far"
 RECORD = os.urandom(10_000)
-
-
-@pytest.fixture(autouse=True)
-def _patient_owners(monkeypatch):
-    """Keep a zone's caching gateway waiting through a stall. Otherwise its peer fetches the same records again."""
-    monkeypatch.setattr(zone_tail, "_OWNER_WAIT_S", PATIENCE_S)
 
 
 def create(cluster, partitions, **configs):
@@ -83,21 +73,20 @@ def crossed_bytes(cluster, gateways=None):
 
 @pytest.fixture
 def far_requests(monkeypatch):
-    """Counts the Fetch requests that leaders get from other zones, by whether they wait."""
-    counts = Counter()
-    serve = Fetcher.serve
+    """The Fetch requests that leaders get from other zones, other than the polls of feeds."""
+    calls, serve = [], Fetcher.serve
 
     def counting(self, call):
-        if call.request.wants_bounds:
-            counts["polls" if call.request.body.max_wait_ms else "direct"] += 1
+        if call.request.is_far:
+            calls.append(call)
         serve(self, call)
 
     monkeypatch.setattr(Fetcher, "serve", counting)
-    return counts
+    return calls
 
 
 @pytest.mark.parametrize("path", ["leader", "bucket"])
-def test_with_an_object_wal_only_plans_cross_to_consumers_at_the_end(tmp_path, far_requests, path):
+def test_with_an_object_wal_only_plans_cross_to_consumers_at_the_end(tmp_path, path):
     partitions, rounds, each = 48, 12, 5
     wal = {"object": "object:?interval_ms=100"}
     with running(tmp_path, zones=ZONES, leaders_per_class=3, wal=wal, default_wal="object") as cluster:
@@ -115,7 +104,6 @@ def test_with_an_object_wal_only_plans_cross_to_consumers_at_the_end(tmp_path, f
             assert all(set(found.result().values()) == {RECORD} for found in taken)
         produced_bytes = 3 * rounds * partitions * each * len(RECORD)
         assert crossed_bytes(cluster) < 0.01 * produced_bytes
-        assert far_requests["direct"] < far_requests["polls"], "a fetch takes over the polls of the one before it"
         for consumer in consumers:
             consumer.close()
 
@@ -233,66 +221,7 @@ def reported(monkeypatch):
     return totals
 
 
-def test_unflushed_records_cross_once_for_all_consumers_and_gateways_of_a_zone(tmp_path, reported):
-    with two_zones(tmp_path) as cluster:
-        partitions = eastern_partitions(cluster)
-        producer = Producer({**settings(cluster, 0), "batch.num.messages": 1})
-        written = {}
-        with ThreadPoolExecutor(6) as pool:
-            # Different limits make the consumers ask for ranges that overlap only in part.
-            taken = [
-                pool.submit(read_at, cluster, gateway, dict.fromkeys(partitions, 0), 50 * len(partitions), limit_bytes)
-                for gateway in WEST
-                for limit_bytes in (25_000, 35_000, 1 << 20)
-            ]
-            for _ in range(10):
-                written |= write(producer, partitions, count=5)
-            assert all(found.result() == written for found in taken)
-        assert (
-            size_of(written)
-            < reported[Cause.FETCH_WAL, "tester", TOPIC]
-            < crossed_bytes(cluster)
-            < 1.1 * size_of(written)
-        )
-
-
-def test_consumers_continue_when_owners_and_leaders_are_killed(tmp_path):
-    limits = Limits(gateway=replace(Limits().gateway, peer_pause_s=0.1))
-    with two_zones(tmp_path, limits=limits) as cluster:
-        partitions = eastern_partitions(cluster)
-        producer = Producer({**settings(cluster, 0), "enable.idempotence": True})
-        consumers = [consumer_at(cluster, gateway, partitions) for gateway in WEST for _group in range(2)]
-        kills = [(cluster.kill_gateway, 1), (cluster.kill_leader, cluster.leader_of(TOPIC, partitions[0]))]
-        for kill, victim in [*kills, (cluster.kill_gateway, 3)]:
-            written = write(producer, partitions)
-            kill(victim)
-            assert all(read_at(cluster, gateway, starts_of(written), len(written)) == written for gateway in WEST)
-            written |= write(producer, partitions)
-            assert all(take(consumer, len(written)) == written for consumer in consumers)
-        wait_for_peers(cluster)
-        before = crossed_bytes(cluster)
-        written = write(producer, partitions, count=20)
-        assert all(take(consumer, len(written)) == written for consumer in consumers)
-        assert all(read_at(cluster, gateway, starts_of(written), len(written)) == written for gateway in WEST)
-        assert crossed_bytes(cluster) - before < 1.3 * size_of(written)
-        for consumer in consumers:
-            consumer.close()
-
-
-def test_a_gateway_asks_the_leader_itself_if_the_owner_does_not_respond(tmp_path):
-    async def hang(_body):
-        await asyncio.Event().wait()
-
-    with two_zones(tmp_path) as cluster:
-        partitions = eastern_partitions(cluster)
-        for gateway in WEST:
-            cluster.gateway(gateway)._peers.serve(Kind.TAIL, hang)
-        written = write(Producer(settings(cluster, 0)), partitions)
-        assert all(read_at(cluster, gateway, starts_of(written), len(written)) == written for gateway in WEST)
-        assert crossed_bytes(cluster) > 2 * size_of(written)
-
-
-def test_a_topic_that_is_created_again_is_not_read_from_the_copies_of_the_deleted_one(tmp_path):
+def test_a_topic_that_is_created_again_is_not_read_from_the_tail_of_the_deleted_one(tmp_path):
     with two_zones(tmp_path) as cluster:
         admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
         for letter in (b"a", b"b"):
@@ -308,7 +237,7 @@ def test_a_topic_that_is_created_again_is_not_read_from_the_copies_of_the_delete
 
 
 @pytest.mark.parametrize("version", [4, 7, 11, 12])
-def test_one_response_has_the_records_in_the_bucket_and_those_after_them(tmp_path, version):
+def test_a_consumer_that_is_behind_reads_the_bucket_and_only_unflushed_records_cross(tmp_path, version):
     with two_zones(tmp_path) as cluster, closing(Connection(cluster.addresses[1])) as connection:
         partitions = eastern_partitions(cluster)
         producer = Producer(settings(cluster, 0))
@@ -316,25 +245,20 @@ def test_one_response_has_the_records_in_the_bucket_and_those_after_them(tmp_pat
             write(producer, partitions)
             flush(cluster)
         unflushed = write(producer, partitions)
-        send_fetch(connection, dict.fromkeys(partitions, 0), version=version)
-        assert received(connection, version) == dict.fromkeys(partitions, (12, 12))
+        for offset, next_offset in ((0, 9), (9, 12)):
+            send_fetch(connection, dict.fromkeys(partitions, offset), version=version)
+            assert received(connection, version) == dict.fromkeys(partitions, (12, next_offset))
         assert size_of(unflushed) < crossed_bytes(cluster) < 1.1 * size_of(unflushed)
 
 
-def test_a_few_bytes_are_sent_instead_of_their_bounds(tmp_path):
-    with two_zones(tmp_path) as cluster, closing(Connection(cluster.addresses[1])) as connection:
-        partition = eastern_partitions(cluster)[0]
-        producer = Producer(settings(cluster, 0))
-        for offset, (size_bytes, is_copied) in enumerate([(INLINE_BYTES_MAX - 100, False), (INLINE_BYTES_MAX, True)]):
-            write(producer, [partition], count=1, value=bytes(size_bytes))
-            send_fetch(connection, {partition: offset})
-            assert received(connection) == {partition: (offset + 1, offset + 1)}
-            copies = [cluster.gateway(gateway)._server.services.fetches.tail._copies for gateway in WEST]
-            assert any(each.used_bytes for each in copies) is is_copied
+def followers(cluster, gateway=1):
+    """Return how many partitions of consumers follow a known tail of the gateway."""
+    feeds = list(cluster.gateway(gateway)._server.services.fetches.feeds._feeds.values())
+    return sum(len(tail.followers) for feed in feeds for tail in list(feed.tails.values()) if tail.is_known)
 
 
-def waiting_fetches(cluster):
-    return sum(len(cluster.leader(leader_id)._parts.read.fetcher._waits) for leader_id in cluster.leader_ids)
+def subscribed_at_leaders(cluster):
+    return sum(cluster.leader(each)._parts.read.fetcher.feed.publisher.partitions for each in cluster.leader_ids)
 
 
 @pytest.mark.parametrize("leaders", [1, 4])
@@ -348,21 +272,22 @@ def test_plans_count_towards_min_bytes(tmp_path, wal_url, leaders):
         east, west = Producer(settings(cluster, 0)), Producer(settings(cluster, 1))
         write(east, [partition], count=1)
         send_fetch(connection, dict.fromkeys(asked, 0), min_bytes=3 * len(RECORD))
-        until(lambda: waiting_fetches(cluster) >= leaders, "the fetch waits")
+        until(lambda: followers(cluster) == leaders, "the fetch waits")
         write(west, [partition], count=1)
         write(east, [partition], count=1)
         assert received(connection)[partition] == (3, 3)
 
 
-def test_a_fetch_takes_over_the_polls_at_far_leaders_and_misses_nothing(tmp_path, far_requests):
+def test_a_fetch_asks_far_leaders_only_once_and_misses_nothing(tmp_path, far_requests):
     limits = Limits(gateway=replace(Limits().gateway, plan_s_max=60.0))
     with two_zones(tmp_path, limits=limits) as cluster, closing(Connection(cluster.addresses[1])) as connection:
         create(cluster, 4)
+        wait_for_peers(cluster)
         far, near, other_far, _ = (cluster.leaders_of(TOPIC).index(leader_id) for leader_id in (2, 1, 4, 3))
         producer = Producer(settings(cluster, 0))
         offsets = dict.fromkeys(range(4), 0)
         send_fetch(connection, offsets)
-        until(lambda: far_requests["polls"] == 2, "both far leaders are polled")
+        until(lambda: followers(cluster) == 4, "the fetch waits")
         for partition in (near, near, near, far, other_far, near):
             write(producer, [partition], count=1)
             offsets[partition] += 1
@@ -370,29 +295,30 @@ def test_a_fetch_takes_over_the_polls_at_far_leaders_and_misses_nothing(tmp_path
                 number: (offset, offset if number == partition else None) for number, offset in offsets.items()
             }
             send_fetch(connection, offsets)
-        assert far_requests == {"direct": 2, "polls": 4}, "one more request for each far leader that had records"
+        assert len(far_requests) == 2
 
 
-def test_a_long_fetch_renews_its_polls_and_has_only_one_at_each_leader(tmp_path, far_requests):
+def test_a_long_fetch_outlasts_many_polls_of_the_feed(tmp_path, monkeypatch):
+    polls, serve = [], LeaderFeed.serve
+    monkeypatch.setattr(LeaderFeed, "serve", lambda self, call: (polls.append(call), serve(self, call)))
     limits = Limits(gateway=replace(Limits().gateway, plan_s_max=0.2))
     with two_zones(tmp_path, limits=limits) as cluster, closing(Connection(cluster.addresses[1])) as connection:
         create(cluster, 4)
         send_fetch(connection, dict.fromkeys(range(4), 0))
-        until(lambda: far_requests["polls"] >= 10, "the polls have been renewed")
-        assert waiting_fetches(cluster) <= 4
+        until(lambda: len(polls) >= 50, "the polls have been renewed")
         far = cluster.leaders_of(TOPIC).index(2)
         write(Producer(settings(cluster, 0)), [far], count=1)
         assert received(connection)[far] == (1, 1)
 
 
-def test_polls_end_when_the_consumer_disconnects(tmp_path):
-    with two_zones(tmp_path) as cluster:
+def test_subscriptions_end_when_the_consumer_disconnects(tmp_path):
+    with two_zones(tmp_path, limits=Limits(gateway=replace(Limits().gateway, plan_s_max=0.2))) as cluster:
         partitions = eastern_partitions(cluster)
         fetches = cluster.gateway(1)._server.services.fetches
         with closing(Connection(cluster.addresses[1])) as connection:
             send_fetch(connection, dict.fromkeys(partitions, 0), max_wait_ms=3_600_000)
-            until(lambda: waiting_fetches(cluster) == 2, "both far leaders are polled")
-        until(lambda: not waiting_fetches(cluster) and not fetches.subscribed_partitions, "the polls are dropped")
+            until(lambda: followers(cluster) == len(partitions) <= subscribed_at_leaders(cluster), "the fetch waits")
+        until(lambda: not subscribed_at_leaders(cluster) and not fetches.subscribed_partitions, "they are dropped")
 
 
 @pytest.mark.parametrize("partitions", [1, 2])
@@ -401,36 +327,14 @@ def test_a_client_id_that_equals_a_gateways_marker_has_no_effect(tmp_path, repor
     with running(tmp_path, leaders_per_class=2, wal=wal, default_wal="only") as cluster:
         create(cluster, partitions)
         write(Producer({"bootstrap.servers": cluster.bootstrap}), range(partitions))
-        for marker in FarFetch:
-            with closing(Connection(cluster.bootstrap, marker.value)) as connection:
+        for marker in sorted(FAR_FETCH_IDS):
+            with closing(Connection(cluster.bootstrap, str(marker))) as connection:
                 send_fetch(connection, dict.fromkeys(range(partitions), 0), max_wait_ms=0)
                 assert received(connection) == dict.fromkeys(range(partitions), (3, 3))
         assert not reported
 
 
-def test_a_plan_from_before_a_leaders_restart_is_replaced(tmp_path, monkeypatch):
-    read, keys, may_read = ZoneTail._read, [], threading.Event()
-
-    async def delayed(self, at, client_id):
-        keys.append(at.key)
-        await asyncio.to_thread(may_read.wait, 30)
-        return await read(self, at, client_id)
-
-    monkeypatch.setattr(ZoneTail, "_read", delayed)
-    with two_zones(tmp_path) as cluster, closing(Connection(cluster.addresses[1])) as connection:
-        partition = eastern_partitions(cluster)[0]
-        producer = Producer(settings(cluster, 0))
-        write(producer, [partition])
-        send_fetch(connection, {partition: 0})
-        until(lambda: keys, "the gateway has the bounds")
-        cluster.kill_leader(cluster.leader_of(TOPIC, partition))
-        write(producer, [partition])
-        assert read_at(cluster, 0, {partition: 0}, 6), "the routes lead to the new process"
-        may_read.set()
-        assert received(connection) == {partition: (6, 3)}
-
-
-def test_copies_do_not_show_open_or_aborted_transactions_to_read_committed(tmp_path):
+def test_tails_do_not_show_open_or_aborted_transactions_to_read_committed(tmp_path):
     with two_zones(tmp_path) as cluster:
         partitions = eastern_partitions(cluster)
         producer = Producer({**settings(cluster, 0), "transactional.id": "t"})
@@ -439,7 +343,7 @@ def test_copies_do_not_show_open_or_aborted_transactions_to_read_committed(tmp_p
         for is_committed in (False, True, False, True):
             producer.begin_transaction()
             written = write(producer, partitions)
-            assert read_at(cluster, 3, starts_of(written), len(written)) == written, "the zone has copies of it"
+            assert read_at(cluster, 3, starts_of(written), len(written)) == written
             if is_committed:
                 producer.commit_transaction(30)
                 assert take(consumer, len(written)) == written
@@ -464,8 +368,7 @@ def test_share_groups_read_like_other_consumers(tmp_path, wal_url, crossings):
         assert crossings < crossed_bytes(cluster) / size_of(written) < crossings + 0.2
 
 
-def test_before_all_roles_are_upgraded_unflushed_records_cross_for_each_consumer(tmp_path, monkeypatch, reported):
-    monkeypatch.setattr(leader_requests, "ZONE_PATHS_SINCE", 1_000_000)
+def test_unflushed_records_cross_for_each_consumer_that_is_behind(tmp_path, reported):
     with two_zones(tmp_path) as cluster:
         partitions = eastern_partitions(cluster)
         producer = Producer(settings(cluster, 0))

@@ -13,6 +13,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from raylog.gateway.fetch import leader_requests
+from raylog.gateway.fetch.feed_sources import FeedSources
 from raylog.gateway.zone_cache.frames import Kind
 from raylog.model.limits import Limits
 from raylog.model.limits.leader import LeaderLimits
@@ -45,8 +46,12 @@ def wait_for_peers(cluster: InProcessCluster) -> None:
 
 def ping_peers(cluster: InProcessCluster, index: int) -> None:
     peers = cluster.gateway(index)._peers
-    for peer, channel in list(peers.live.items()):
-        asyncio.run_coroutine_threadsafe(peers.ask(peer, Kind.PING, (), timeout_s=20), channel._loop).result(20)
+
+    async def ping() -> None:
+        for peer in list(peers.live):
+            await peers.ask(peer, Kind.PING, (), timeout_s=20)
+
+    cluster.run(ping())
 
 
 def test_gateways_find_the_peers_of_their_zone_through_restarts(tmp_path: Path) -> None:
@@ -184,7 +189,8 @@ def test_a_leaders_own_zone_takes_its_slots_from_its_memory(tmp_path, monkeypatc
 def test_a_consumer_whose_client_id_an_earlier_gateway_forwards_gets_its_records_and_no_slot(
     tmp_path, monkeypatch
 ) -> None:
-    monkeypatch.setattr(leader_requests, "_client_id_for", lambda context, leader_id: FarFetch.SLOT)
+    monkeypatch.setattr(FeedSources, "is_far", lambda self, leader_id: True)
+    monkeypatch.setattr(leader_requests, "FarFetch", SimpleNamespace(PLANS=FarFetch.SLOT))
     with two_zones(tmp_path, 1) as cluster:
         produce(cluster, "west", "east")
         consume(cluster, "east", "group")

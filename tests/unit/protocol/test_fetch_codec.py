@@ -136,12 +136,12 @@ def test_a_truncated_request_is_invalid(version):
 def test_responses_equal_the_general_codecs_and_are_read_back(version, by_topic):
     codec, frame = fetch_codec(version), frame_of(version, by_topic)
     keys = [topic["topic"] if version < 13 else topic["topic_id"] and topic["topic_id"].int for topic in TOPICS]
-    response = FetchResults(0)
+    response = FetchResults()
     for key, own in zip(keys, by_topic, strict=False):
         for result in own:
             response.add(key, result)
     assert b"".join(codec.encode_response(1, response)) == len(frame).to_bytes(4, "big") + frame
-    assert {key: sent_fields(result, version) for key, result in codec.decode_response(frame).results.items()} == {
+    assert {key: sent_fields(result, version) for key, result in codec.decode_response(frame).items()} == {
         (key, result.index): sent_fields(result, version)
         for key, own in zip(keys, by_topic, strict=False)
         for result in own
@@ -160,7 +160,7 @@ def test_a_truncated_response_is_invalid(version):
 @pytest.mark.parametrize("wrap", [bytes, memoryview])
 @pytest.mark.parametrize("size", [126, 127, 4095, 4096, 16_382, 16_383])
 def test_records_are_read_back_at_the_sizes_where_their_encoding_changes(size, wrap):
-    codec, response = fetch_codec(16), FetchResults(0)
+    codec, response = fetch_codec(16), FetchResults()
     response.add(1, PartitionResult(0).with_records(b"x" * size))
     frame = wrap(b"".join(codec.encode_response(1, response))[4:])
-    assert codec.decode_response(frame).results[1, 0].records == b"x" * size
+    assert codec.decode_response(frame)[1, 0].records == b"x" * size

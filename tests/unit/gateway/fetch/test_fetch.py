@@ -6,7 +6,7 @@ from uuid import UUID
 import pytest
 from kio.schema.errors import ErrorCode
 
-from raylog.gateway.fetch.context import FetchServices
+from raylog.gateway.fetch.feed_sources import FeedSources
 from raylog.model.load import weight
 from raylog.model.partners import first_place, shard_of
 from raylog.protocol.batches.batch import read_header
@@ -226,7 +226,7 @@ async def test_a_fetch_over_several_leaders_wakes_when_any_of_them_has_records(m
 
 @pytest.fixture
 def second_leader_is_far(monkeypatch):
-    monkeypatch.setattr(FetchServices, "is_far", lambda _, leader_id: leader_id == 2)
+    monkeypatch.setattr(FeedSources, "is_far", lambda _, leader_id: leader_id == 2)
 
 
 @pytest.mark.usefixtures("second_leader_is_far")

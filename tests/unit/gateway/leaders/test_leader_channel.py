@@ -80,23 +80,6 @@ async def test_requests_sent_while_connecting_arrive_in_order(world, router):
     assert [request.topics[0].partitions[0].leader_epoch for request in leader.requests] == list(range(20))
 
 
-@pytest.mark.parametrize("last_linger_s", [0.0, 0.001])
-async def test_lingering_requests_leave_in_order_when_the_first_is_due(world, router, last_linger_s):
-    leader = await world.leader(1, lambda head, request: epoch_answer(request))
-    await world.settled()
-    channel = router._channels.channel(LeaderId(1), Lane.FETCH)
-
-    def send(epoch, linger_s):
-        def encode(correlation_id):
-            return encode_request(epoch_request(epoch), correlation_id=correlation_id, client_id="")
-
-        return channel.send(encode, has_records=False, linger_s=linger_s)
-
-    await send(0, 0.0)
-    await asyncio.gather(send(1, 3600.0), send(2, 3600.0), send(3, last_linger_s))
-    assert [request.topics[0].partitions[0].leader_epoch for request in leader.requests] == [0, 1, 2, 3]
-
-
 async def test_a_chain_is_not_sent_if_one_of_its_requests_expired_while_connecting(world, router):
     leader = await world.leader(1, lambda *_: OffsetForLeaderEpochResponse(throttle_time=ms(0), topics=()))
     await world.settled()

@@ -40,7 +40,7 @@ def test_every_version_chooses_the_same_owners():
 
 async def ask(member, kind, body=b"", timeout_s=60.0):
     (peer,) = member.peers.live
-    return bytes(await member.process.run(member.peers.ask(peer, kind, [body], timeout_s=timeout_s)))
+    return await member.ask(peer, kind, body, timeout_s=timeout_s)
 
 
 async def long_poll(body):
@@ -57,8 +57,8 @@ async def test_each_key_has_one_owner(zone):
 @in_a_zone
 async def test_a_long_poll_outlasts_the_limit_for_silence(zone):
     first, second = await zone.start(2)
-    second.peers.serve(Kind.TAIL, long_poll)
-    assert await ask(first, Kind.TAIL, b"hello") == b"hello!"
+    second.peers.serve(Kind.FEED, long_poll)
+    assert await ask(first, Kind.FEED, b"hello") == b"hello!"
 
 
 @in_a_zone
@@ -71,8 +71,8 @@ async def test_a_peer_whose_connection_opens_slowly_is_still_pinged(zone, monkey
 
     monkeypatch.setattr(peers, "connect", connect_slowly)
     first, second = await zone.start(2)
-    second.peers.serve(Kind.TAIL, long_poll)
-    assert await ask(first, Kind.TAIL, b"hello") == b"hello!"
+    second.peers.serve(Kind.FEED, long_poll)
+    assert await ask(first, Kind.FEED, b"hello") == b"hello!"
 
 
 @in_a_zone
@@ -87,7 +87,7 @@ async def test_the_zone_is_ranked_once_however_many_peers_have_joined(zone, monk
 async def test_an_unknown_kind_is_refused_and_the_peer_stays_live(zone):
     first, _ = await zone.start(2)
     with pytest.raises(RetryError, match="does not serve requests of kind 2"):
-        await ask(first, Kind.TAIL)
+        await ask(first, Kind.FEED)
     assert first.live == {"node-1"}
 
 
@@ -95,8 +95,8 @@ async def test_an_unknown_kind_is_refused_and_the_peer_stays_live(zone):
 async def test_the_size_limits_for_clients_and_leaders_do_not_disconnect_peers(zone):
     zone.limits = replace(zone.limits, request_bytes_max=100, leader_frame_bytes_max=100)
     first, second = await zone.start(2)
-    second.peers.serve(Kind.TAIL, long_poll)
-    assert await ask(first, Kind.TAIL, bytes(200)) == bytes(200) + b"!"
+    second.peers.serve(Kind.FEED, long_poll)
+    assert await ask(first, Kind.FEED, bytes(200)) == bytes(200) + b"!"
 
 
 @in_a_zone
@@ -105,18 +105,18 @@ async def test_a_handler_that_raises_fails_only_its_request(zone):
         return [bytes(int(bytes(body)))]
 
     first, second = await zone.start(2)
-    second.peers.serve(Kind.TAIL, handler)
+    second.peers.serve(Kind.FEED, handler)
     with pytest.raises(RetryError, match="could not serve"):
-        await ask(first, Kind.TAIL, b"no number")
-    assert await ask(first, Kind.TAIL, b"2") == bytes(2)
+        await ask(first, Kind.FEED, b"no number")
+    assert await ask(first, Kind.FEED, b"2") == bytes(2)
 
 
 @in_a_zone
 async def test_requests_above_the_limit_are_refused(zone):
     zone.limits = replace(zone.limits, connection_requests_max=2)
     first, second = await zone.start(2)
-    second.peers.serve(Kind.TAIL, long_poll)
-    outcomes = await asyncio.gather(*(ask(first, Kind.TAIL) for _ in range(3)), return_exceptions=True)
+    second.peers.serve(Kind.FEED, long_poll)
+    outcomes = await asyncio.gather(*(ask(first, Kind.FEED) for _ in range(3)), return_exceptions=True)
     assert [type(outcome) for outcome in outcomes] == [bytes, bytes, RetryError]
 
 

@@ -248,7 +248,7 @@ async def test_a_gateway_does_not_forward_a_peers_read_of_another_owners_object(
     asker, asked, owner = await zone.start(3)
     (key,) = put_slots(zone, 1, owner=owner)
     (peer,) = (peer for peer in asker.peers.live if peer.node_id == "node-1")
-    await asker.process.run(asker.peers.ask(peer, Kind.READ, [encode_request([WantedRange(key, 0, 10)])], timeout_s=9))
+    await asker.ask(peer, Kind.READ, encode_request([WantedRange(key, 0, 10)]))
     assert [member.metric("raylog_block_cache_bytes") for member in (asked, owner)] == [3 * MIB, 0]
 
 
@@ -272,7 +272,7 @@ async def test_a_peer_may_ask_only_for_ranges_of_records(zone, body):
     asker, _ = await zone.start(2)
     (peer,) = asker.peers.live
     with pytest.raises(RetryError, match=r"is not a leader's slot|within one piece|at most|truncated"):
-        await asker.process.run(asker.peers.ask(peer, Kind.READ, [body], timeout_s=9))
+        await asker.ask(peer, Kind.READ, body)
     assert not zone.bucket.gets
 
 

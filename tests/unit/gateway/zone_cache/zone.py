@@ -103,8 +103,14 @@ class Member:
     def metric(self, name: str) -> float:
         return self.registry.get_sample_value(name)
 
+    async def ask(self, peer: GatewayEndpoint, kind: Kind, *body: bytes, timeout_s: float = 9) -> bytes:
+        async def ask() -> bytes:
+            return bytes(await self.peers.ask(peer, kind, body, timeout_s=timeout_s))
+
+        return await self.process.run(ask())
+
     async def ping_all(self) -> None:
-        pings = [self.process.run(self.peers.ask(peer, Kind.PING, (), timeout_s=9)) for peer in self.peers.live]
+        pings = [self.ask(peer, Kind.PING) for peer in self.peers.live]
         await asyncio.gather(*pings, return_exceptions=True)
 
     async def read(self, *ranges: tuple[str, int, int], is_behind: bool = False) -> None:

@@ -6,13 +6,14 @@ import pytest
 
 from raylog.model.errors import InvalidError
 from raylog.protocol.internal.coordination import pack_topic_ids
-from raylog.protocol.internal.reads import FarFetch, TailRead, tail_request
+from raylog.protocol.internal.reads import FarFetch
 from raylog.protocol.internal.requests import CoordinatorRequest, LeaderFetch
-from raylog.protocol.internal.versions import JOIN_IN_SOURCE
+from raylog.protocol.internal.versions import FETCH_BY_ID, JOIN_IN_SOURCE
 from raylog.protocol.kafka.transactions import DescribeTransactionsRequest, InitProducerIdRequest
 from raylog.protocol.values import ms
 from raylog.protocol.wire import encode_request
-from tests.golden.conventions import CLIENT, FROM_LEADER, LIST_GROUPS, TAIL, VERIFY, decoded, fetch, to_coordinator
+from tests.golden.conventions import CLIENT, FROM_LEADER, LIST_GROUPS, VERIFY, decoded, fetch, to_coordinator
+from tests.unit.leader.kit import fetch_request
 
 
 def received(buffers):
@@ -20,7 +21,7 @@ def received(buffers):
 
 
 def test_a_fetch_of_a_real_topic_is_no_slot_read():
-    assert type(received(fetch(tail_request([TailRead(TAIL, 0, 0, 1)]), FarFetch.SLOT))) is LeaderFetch
+    assert type(received(fetch(fetch_request({0: 0}, version=FETCH_BY_ID), FarFetch.SLOT))) is LeaderFetch
 
 
 def test_a_clients_own_id_does_not_make_its_request_a_verification():
