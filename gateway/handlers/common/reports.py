@@ -300,7 +300,7 @@ async def _restore(controller: ControllerClient, name: str, text: str | None) ->
     return json.dumps({"unsure": sorted(unsure)})
 
 
-def _link(name: str, text: str | None) -> Link:
+def _link(name: str, text: str | None, *, all_quotas_default: bool = False) -> Link:
     details = _Arguments(text)
     return Link(
         name=name,
@@ -310,8 +310,14 @@ def _link(name: str, text: str | None) -> Link:
         start_ms=details.get("start_ms", int, -1),
         bytes_per_s=details.get("bytes_per_s", int, 0),
         ignored=details.texts("ignored"),
-        all_quotas=details.get("all_quotas", bool, False),
+        all_quotas=details.get("all_quotas", bool, all_quotas_default),
     )
+
+
+async def _alter(controller: ControllerClient, name: str, text: str | None) -> None:
+    """Replace a link's configuration. An omitted ``all_quotas`` keeps its value, because older clients lack it."""
+    [present] = await controller.links(name)
+    await controller.alter_link(_link(name, text, all_quotas_default=bool(present.get("all_quotas"))))
 
 
 async def _promote(controller: ControllerClient, name: str, text: str | None) -> None:
@@ -351,7 +357,7 @@ class _Commands(NamedTuple):
 
 _OF_LINKS: Final[Mapping[str, _Command]] = {
     "create": lambda controller, name, text: controller.create_link(_link(name, text)),
-    "alter": lambda controller, name, text: controller.alter_link(_link(name, text)),
+    "alter": _alter,
     "promote": _promote,
     "return": lambda controller, name, text: controller.return_topics(
         Return(link=name, topics=_Arguments(text).texts("topics"))

@@ -209,8 +209,9 @@ def alter(
         "topics": topics or present["patterns"],
         "ignored": [topic for topic in present["ignored"] if topic not in (again or ())],
         "bytes_per_s": present["bytes_per_s"] if rate is None else _rate(rate),
-        "all_quotas": present.get("all_quotas", False) if all_quotas is None else all_quotas,
     }
+    if all_quotas is not None:
+        details["all_quotas"] = all_quotas
     order_link(cluster, name, "alter", details)
     show_links(links_of(cluster, name), json=json)
 

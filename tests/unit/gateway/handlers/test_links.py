@@ -1,6 +1,7 @@
 """Links to other clusters, as DescribeConfigs shows them and IncrementalAlterConfigs takes orders for them."""
 
 import json
+from unittest.mock import AsyncMock
 
 import pytest
 from kio.schema.errors import ErrorCode
@@ -56,6 +57,15 @@ async def test_an_order_reaches_the_controller(desk, order, details, called):
     result = await ordered(desk, (order, json.dumps(details)))
     assert (result.error_code, result.error_message) == (ErrorCode.none, None)
     assert desk.controller.calls[-1][1] == called
+
+
+@pytest.mark.parametrize("stored", [False, True])
+@pytest.mark.parametrize("sent", [{}, {"all_quotas": False}, {"all_quotas": True}])
+async def test_altering_a_link_keeps_an_omitted_choice_of_quotas(desk, monkeypatch, stored, sent):
+    monkeypatch.setattr(desk.controller, "links", AsyncMock(return_value=[{"name": "old", "all_quotas": stored}]))
+    result = await ordered(desk, ("alter", json.dumps({"bootstrap": "k:1", "topics": ["a"], **sent})))
+    assert result.error_code == ErrorCode.none
+    assert desk.controller.calls[-1][1].all_quotas is sent.get("all_quotas", stored)
 
 
 @pytest.mark.parametrize(
