@@ -4,7 +4,7 @@
 - ``server`` accepts and tracks the connections.
 - ``acceptor`` and ``proxy_header`` find a client's address before TLS, and ``admission`` applies its quota.
 - ``connection`` dispatches requests to their handlers and sends the responses.
-- ``gates`` applies backpressure, and blocks requests from unauthenticated clients.
+- ``backpressure`` pauses and resumes reading. ``gates`` decides when, and blocks requests from unauthenticated clients.
 - ``quotas`` tracks usage across all gateways of a node, ``request_cost`` estimates CPU time, and ``throttling`` pauses
   a connection.
 - ``answers`` encodes responses, and ``response_queue`` keeps them in order.

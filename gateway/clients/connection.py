@@ -1,15 +1,14 @@
 """One client connection. Requests are handled concurrently, and responses are sent in request order.
 
 - The connection uses ``response_queue`` to order responses, ``offset_order`` to delay the requests that read end
-  offsets, ``throttling`` to enforce quotas, and ``gates`` to decide when to read the socket and which requests to serve
-  before authentication.
+  offsets, ``throttling`` to enforce quotas, and ``gates`` to decide which requests to serve before authentication. Its
+  base class in ``backpressure`` pauses and resumes reading.
 - The server terminates TLS, so the connection sees only plaintext.
 - As in Kafka, malformed input or an unsupported API or version closes the connection. No client input can raise an
   exception into the event loop or reach another connection.
 """
 
 import asyncio
-import math
 from collections.abc import Awaitable, Coroutine, Set
 from functools import partial
 from typing import Any, Final, Protocol
@@ -26,11 +25,10 @@ from raylog.gateway.authentication.mechanisms import (
 from raylog.gateway.authentication.tls import certificate_user
 from raylog.gateway.broker.connection_zone import ConnectionZone
 from raylog.gateway.clients.answers import BUFFERS, NO_ERRORS, decode_for_change, encode_for_client
-from raylog.gateway.clients.gates import HandlerLimit, LoginGate, ReadingRule
+from raylog.gateway.clients.backpressure import RegulatedConnection
 from raylog.gateway.clients.late_requests import serve_unless_late
 from raylog.gateway.clients.offset_order import READS_END_OFFSETS, OffsetOrder
-from raylog.gateway.clients.request_watch import RequestWatch
-from raylog.gateway.clients.response_queue import PendingResponse, ResponseQueue
+from raylog.gateway.clients.response_queue import PendingResponse
 from raylog.gateway.clients.shared import SharedByClients
 from raylog.gateway.clients.throttling import Throttle
 from raylog.gateway.context import RequestContext
@@ -39,9 +37,8 @@ from raylog.gateway.fetch.sessions import FetchSessions
 from raylog.gateway.fetch.share_sessions import ShareSessions
 from raylog.gateway.handlers.common.fetch_redirect import with_share_redirect
 from raylog.gateway.leaders.backlog import Backlog
-from raylog.gateway.leaders.budget import Budget, BudgetShare
 from raylog.gateway.leaders.zone_traffic import Link
-from raylog.gateway.presence import LATE_AFTER_GRACE, LATE_ON_DISCONNECT, STUCK_S, Presence
+from raylog.gateway.presence import LATE_AFTER_GRACE, LATE_ON_DISCONNECT, STUCK_S
 from raylog.gateway.producers.pipeline import Pipeline
 from raylog.gateway.producers.sender import ProduceSender
 from raylog.gateway.redirects.redirector import Redirector
@@ -62,7 +59,6 @@ from raylog.protocol.internal.versions import VERSIONS_SINCE, is_enabled
 from raylog.protocol.list_offsets_codec import read_any_request
 from raylog.protocol.topic_produce import PRODUCE, ProduceRecogniser, TopicProduce
 from raylog.protocol.transport.frame_memory import SIZE_BYTES
-from raylog.protocol.transport.framing import FrameProtocol
 from raylog.protocol.transport.turns import Turns
 from raylog.protocol.wire import (
     RequestHead,
@@ -97,7 +93,7 @@ class ConnectionOwner(Protocol):
         ...
 
 
-class ClientConnection(FrameProtocol):
+class ClientConnection(RegulatedConnection):
     """One client connection: reads requests, dispatches them to handlers, and sends the responses in request order.
 
     Handlers use it through ``gateway.context.Client``.
@@ -110,13 +106,12 @@ class ClientConnection(FrameProtocol):
         services = shared.services
         limits = services.broker.limits
         turns = Turns(shared.turn_queue)
-        super().__init__(max_frame_bytes=limits.request_bytes_max, turns=turns)
+        super().__init__(shared, listener, turns)
         self.reads_to_end = True
         self.memory = services.leaders.channels.memory
         self.share_fetch_lock = asyncio.Lock()
         self.fetch_sessions = FetchSessions()
         self.shares = ShareSessions(services.fetches.shared)
-        self.presence = Presence(self, services.clock)
         self.listener = listener
         self.host, self.port = ("", -1) if client is None else (java_host(client.host), client.port)
         self.software = ("unknown", "unknown")
@@ -124,40 +119,26 @@ class ClientConnection(FrameProtocol):
         self.user = REGISTRY_USER if listener.is_registry else ANONYMOUS
         self.has_producer_id = self.is_consumer = False
         self.zone: ConnectionZone | None = None
-        self.last_active_s = self._checked_s = services.clock.monotonic()
+        self._checked_s = self.last_active_s
         self.shedding = SheddingRule(self.last_active_s) if listener.is_load_balanced else None
         self.redirector = Redirector(shared.redirects, self)
-        self.request_bytes = self.response_bytes = 0
-        self.arriving = BudgetShare(shared.arriving, services.clock)
-        """The size of the large request that is arriving, if there is one."""
-        self.unsent_responses = BudgetShare(services.fetches.response_budget, services.clock)
-        """The size of the responses that are buffered because the client reads slowly."""
+        self.response_bytes = 0
         self.closing_since_s: float | None = None
         """When the connection began to close. A client that does not read its responses can delay the close."""
         self._owner = owner
-        self._shared = shared
         self._services = services
         self._routes = services.leaders.routes
-        self._gate = LoginGate(services.logins, listener.security.mechanisms)
-        self._clock = services.clock
         self._limits = limits
         self._recogniser = ProduceRecogniser(shared.produce_shapes)
-        self._queue = ResponseQueue()
         self._offset_order = OffsetOrder(self._queue)
-        self._watch = RequestWatch(shared.metrics.outages, self._queue, services.clock)
         self._backlog = Backlog(turns, self._queue, limits.straggler_s_max)
         self.router = services.leaders.router.for_client(self._backlog)
-        self._reading = ReadingRule(limits)
-        self._handlers = HandlerLimit(turns)
         self._throttle = Throttle(shared, self)
-        self._pipeline: Pipeline | None = None
-        """The connection's Produce statistics. None until its first Produce request."""
         self._sender: ProduceSender | None = None
         self._tasks: set[asyncio.Task[Response]] = set()
         self._client_id: str | None = None
         """None until the first request. It is the same in all requests of a connection."""
         self._is_zone_counted = False
-        self._is_gone = False
         self._linger: asyncio.TimerHandle | None = None
         """Closes a connection whose client has stopped sending, and has probably stopped reading too."""
 
@@ -167,11 +148,6 @@ class ClientConnection(FrameProtocol):
     def peer_name(self) -> str:
         return str(HostPort(host=self.host, port=self.port)) if self.host else super().peer_name
 
-    @property
-    def is_idle(self) -> bool:
-        """Whether no request is in flight."""
-        return not self._queue
-
     def close(self) -> None:
         if self.closing_since_s is None:
             self.closing_since_s = self._clock.monotonic()
@@ -179,13 +155,6 @@ class ClientConnection(FrameProtocol):
             self.shut_down()
         else:
             super().close()
-
-    def finish(self) -> None:
-        """Stop reading requests, respond to the requests in flight, and then close."""
-        self._reading.is_finishing = True
-        self._regulate_reading()
-        if not self._queue:
-            self.close()
 
     def check_producer(self, now: float) -> None:
         """Detect stuck leaders, and follow a backlog. An idle connection, as most are, has neither."""
@@ -259,23 +228,11 @@ class ClientConnection(FrameProtocol):
         self._sender.begin(self._queue.taken + len(self._queue))
         return self._sender
 
-    def hold(self, budget: Budget) -> None:
-        self._reading.hold()
-        budget.when_below(self.resume_requests)
-        self._regulate_reading()
-
-    async def ready_for_records(self) -> None:
-        try:
-            await self.drained()
-        except ConnectionResetError as error:
-            raise CloseConnection("The client disconnected before its fetch was served.") from error
-
-    async def responses_sent(self, api_key: int, *, before: int) -> None:
-        self._handlers.finished(api_key)  # waiting handlers must not keep a drain from reading the socket
-        try:
-            await self._queue.reach_front(before)
-        finally:
-            self._handlers.resumed(api_key)
+    def read_backlog(self) -> None:
+        closing = self.redirector.closing
+        self._reading.is_rejecting, self._reading.is_slowed = closing.is_rejecting, closing.is_slowed
+        if not self._is_gone:
+            self._regulate_reading()
 
     @property
     def login(self) -> SaslAuthenticator | None:
@@ -360,14 +317,6 @@ class ClientConnection(FrameProtocol):
     def frame_refused(self, error: InvalidError) -> None:
         self.refuse("frame", str(error))
 
-    def frame_announced(self, size_bytes: int) -> bool:
-        for budget in (self._shared.in_flight, self._shared.arriving):
-            if budget.is_over:
-                self.hold(budget)
-                return False
-        self.arriving.take(size_bytes)
-        return True
-
     def frame_received(self, frame: bytes | memoryview) -> None:
         if self.arriving.size_bytes:
             self.arriving.give_back()
@@ -413,22 +362,8 @@ class ClientConnection(FrameProtocol):
             self._sender.skip_uploads()
         return True
 
-    def turn_ended(self) -> None:
-        self.presence.turn_ended()
-
     def delivery_resumed(self) -> None:
         self.redirector.note_resumed()
-
-    def resume_writing(self) -> None:
-        self.unsent_responses.give_back()
-        self._watch.unblocked_s = self._clock.monotonic()
-        super().resume_writing()
-        self._regulate_reading()
-
-    def pause_writing(self) -> None:
-        self._watch.unblocked_s = math.inf
-        super().pause_writing()
-        self._regulate_reading()
 
     # From frame to handler
 
@@ -516,23 +451,6 @@ class ClientConnection(FrameProtocol):
         if self._pipeline is None:
             self._pipeline = self._services.producers.follow(self, head.client_id or "")
         return self._pipeline
-
-    def _enqueue(self, api: Api, head: RequestHead, size_bytes: int) -> PendingResponse:
-        """Reserve and return a new request's entry in the connection's queue of responses.
-
-        The request counts against the gateway's memory budget. Reading from the client pauses if a limit is exceeded.
-        """
-        pending = PendingResponse(api, head, size_bytes, self._clock.monotonic())
-        self.last_active_s = pending.received_s
-        self.request_bytes += size_bytes
-        self._queue.add(pending)
-        in_flight = self._shared.in_flight
-        in_flight.take(size_bytes)
-        if in_flight.is_over:
-            self.hold(in_flight)
-        elif self._reading.is_full(self._queue):
-            self._regulate_reading()
-        return pending
 
     # From handler to response
 
@@ -642,36 +560,4 @@ class ClientConnection(FrameProtocol):
         if self._reading.is_finishing and not self._queue:
             self.close()
         elif not self.is_reading:
-            self._regulate_reading()
-
-    # Backpressure
-
-    def _regulate_reading(self) -> None:
-        is_authenticating = self._gate.login is not None
-        if self._reading.allows(self._queue, is_writable=self.is_writable, is_authenticating=is_authenticating):
-            if not self.is_reading:
-                self.presence.pause_ended()
-                self.resume_reading()
-        else:
-            if self.is_reading:
-                self.presence.pause_started()
-            self.pause_reading()
-            if not is_authenticating:
-                self.limit_read_ahead()
-            if self._pipeline is not None:
-                self._pipeline.window.was_held = True
-
-    def read_backlog(self) -> None:
-        closing = self.redirector.closing
-        self._reading.is_rejecting, self._reading.is_slowed = closing.is_rejecting, closing.is_slowed
-        if not self._is_gone:
-            self._regulate_reading()
-
-    def pause_requests(self) -> None:
-        self._reading.hold()
-        self._regulate_reading()
-
-    def resume_requests(self) -> None:
-        self._reading.release()
-        if not self._is_gone:
             self._regulate_reading()
