@@ -191,9 +191,7 @@ class NodeKeeper:
                     self._metadata.submit(follow_wal(planned, rules, topic, dedicated_max=dedicated_max))
             await self._metadata.settled()
             # Poll during a drain, because no event signals that a leader has become unresponsive or has recovered.
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(self._retry_s if self._is_any_draining() else None):
-                    await self._wake_evacuation.wait()
+            await self._wait_for(self._wake_evacuation, is_polling=self._is_any_draining())
 
     async def run(self) -> None:
         """Until cancelled, start the gateways of each node that joins, and stop the processes of each draining node
@@ -210,9 +208,13 @@ class NodeKeeper:
                 await self._context.clock.sleep(self._retry_s)
             else:
                 # No event signals that a leader has run on a cleared node, and has finished.
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(self._retry_s if self._cleared else None):
-                        await self._wake.wait()
+                await self._wait_for(self._wake, is_polling=bool(self._cleared))
+
+    async def _wait_for(self, wake: asyncio.Event, *, is_polling: bool) -> None:
+        """Wait until ``wake`` is set, but at most for the retry interval if ``is_polling``."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(self._retry_s if is_polling else None):
+                await wake.wait()
 
     async def _keep_roles(self, launcher: NodeLauncher) -> None:
         present = {node.start_id for node in self._context.nodes}
