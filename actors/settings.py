@@ -101,6 +101,8 @@ _WORKER_ENVIRONMENT = {
     "MALLOC_TRIM_THRESHOLD_": str(512 << 20),
     "MALLOC_ARENA_MAX": "2",
     "MIMALLOC_PURGE_DELAY": "1000",
+    # Otherwise Arrow's allocator takes a huge page wherever it touches its arena, and a process grows for hours.
+    "MIMALLOC_ALLOW_THP": "0",
 }
 """The settings that each worker reads from its own environment."""
 
