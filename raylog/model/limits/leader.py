@@ -45,8 +45,8 @@ class LeaderLimits:
     """Maximum number of Fetch requests that wait for records in a leader process. Additional requests return
     immediately with the records that are available."""
     subscribed_partitions_max: int = 500_000
-    """Maximum number of partitions that a leader process watches for new records, summed over its consumers. For a
-    consumer that does not fit, the gateway names all partitions in every request."""
+    """Maximum number of partitions that a leader process watches for new records, summed over its gateways. A gateway
+    that does not fit names all partitions in every request."""
     lookup_bytes_max: int = 64 * MIB
     """Maximum size of the batches that a leader process holds to look up offsets by timestamp. Further lookups wait."""
     wal_rest_s_min: float = 10.0

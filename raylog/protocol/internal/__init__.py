@@ -4,7 +4,8 @@ It is Kafka's protocol, with these additions:
 
 - ``connection``: flags in correlation ids, the frames that concern a whole connection, and a peer's abilities.
 - ``writes``: the tables of batches and results that replace a gateway's Produce requests and their responses.
-- ``reads``: polls, tail reads and slot reads, which are all Fetch requests.
+- ``reads``: fetches and slot reads.
+- ``feed``: the messages by which a gateway follows partitions, and ``publisher`` the side that serves them.
 - ``coordination``: what group and transaction requests carry beside Kafka's fields.
 - ``versions``: the API versions that a role may send while some leaders run an earlier release.
 - ``requests``: the typed requests into which a leader's listener decodes all this.
