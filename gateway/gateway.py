@@ -370,6 +370,7 @@ class Gateway:
                 outages=self._metrics.outages[FETCH_KEY],
                 store_url=self._store.url,
                 limits=limits,
+                wait_ms_max=self._limits.leader.fetch_wait_ms_max,
                 clock=clock,
                 rng=self._rng,
                 log=self._log,

@@ -29,6 +29,7 @@ class FetchServices:
         outages: Outages,
         store_url: str,
         limits: GatewayLimits,
+        wait_ms_max: int,
         clock: Clock,
         rng: Random,
         log: RoleLogger,
@@ -37,6 +38,7 @@ class FetchServices:
         self.block_cache = block_cache
         self.outages = outages
         self.limits = limits
+        self.wait_ms_max = wait_ms_max
         self.clock = clock
         self.rng = rng
         self.log = log

@@ -34,7 +34,7 @@ class FetchWait:
         self._context = context
         self._clock = context.services.clock
         self._leaders = leaders
-        self._max_wait_ms = max_wait_ms
+        self._max_wait_ms = min(max_wait_ms, context.services.wait_ms_max)
         # As in Kafka, cap min_bytes at the response limit, or the fetch would wait for bytes that it can never return.
         self._wanted_bytes = max(0, min(min_bytes, context.bytes_max)) if max_wait_ms > 0 else 0
         self._begun_s = self._clock.monotonic()

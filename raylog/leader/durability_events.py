@@ -9,7 +9,6 @@ Each case is handled in a single pass, in this order:
   batches leave the write buffer.
 """
 
-from typing import Final
 
 from raylog.leader.environment import Environment
 from raylog.leader.flush.flush_path import FlushPath
@@ -34,12 +33,6 @@ from raylog.storage.slot_events import (
     WalPosition,
 )
 from raylog.storage.wals.wal import Wal
-
-_UNCOUNTED_BYTES: Final = 1 << 62
-"""A huge byte count that makes waiting read_committed fetches check for data again when a transaction ends.
-
-It stands in for the real size of the newly readable records, which is not tracked.
-"""
 
 
 class DurabilityEvents:
@@ -104,17 +97,10 @@ class DurabilityEvents:
         self._admission.retry()
         self._wal_bypass.check_load()
 
-    def _advance(self, hosted: HostedPartition, end_offset: int, size_bytes: int) -> None:
-        """Advance a partition's high watermark to ``end_offset``, exposing ``size_bytes`` of new batches."""
-        core = hosted.core
-        stable_before = core.last_stable_offset
-        was_stable = stable_before == core.high_watermark
-        core.durable(end_offset)
+    def _advance(self, hosted: HostedPartition, end_offset: int) -> None:
+        hosted.core.durable(end_offset)
         hosted.mark_changed()
-        stable_bytes = 0
-        if core.last_stable_offset > stable_before:
-            stable_bytes = size_bytes if was_stable else _UNCOUNTED_BYTES
-        self._fetcher.advanced(hosted, size_bytes, stable_bytes)
+        self._fetcher.advanced(hosted)
 
     def flushed(self, slot: int, cut: Cut) -> None:
         """Update the leader's state, now that ``slot`` and all earlier slots are durable in the bucket.

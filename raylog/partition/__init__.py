@@ -16,7 +16,6 @@ I/O, clock or randomness.
 - ``changes``: what has changed in a moving partition since its handover was written.
 - ``list_offsets``: all variants of ListOffsets.
 - ``record_checks``: validation of a batch against the topic's settings.
-- ``fetch_waits``: fetches that are waiting for data.
 
 For partitions that are replicated from another cluster:
 

@@ -22,6 +22,7 @@ Only the fetches of gateways without a feed wait. Limits and waiting:
 
 import asyncio
 from collections.abc import Sequence
+from functools import partial
 from typing import Final
 
 from kio.schema.errors import ErrorCode
@@ -32,10 +33,10 @@ from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions
 from raylog.leader.read.feed import LeaderFeed
 from raylog.leader.read.plans import bucket_ranges, prefers_plan
 from raylog.leader.read.sealed_fetch import SealedFetch
+from raylog.leader.read.waits import Waits
 from raylog.leader.requests.call import Call
 from raylog.leader_log.page_reader import Leaf, PageReader
 from raylog.model.limits.leader import LeaderLimits
-from raylog.partition.fetch_waits import FetchWaits
 from raylog.partition.outcomes import NO_EPOCH, FetchBounds, FetchDiverging, FetchStart, OffsetRejected
 from raylog.partition.outcomes import AbortedTransaction as Aborted
 from raylog.protocol.fetch_codec import FETCH_KEY, FetchResults, PartitionResult, Position, fetch_codec
@@ -46,10 +47,7 @@ from raylog.protocol.values import i32, i64, producer_id
 from raylog.storage.reads.read_plan import ObjectRange, encode_read_plan
 
 _AHEAD_WAIT_S_MAX: Final = 0.5
-"""The longest wait for a fetch that is ahead of a linked partition's copy. Appends to that partition do not wake it, so
-it must poll."""
-_TIMER_S_MIN: Final = 0.001
-"""uvloop rounds a delay to milliseconds, so a shorter timer would fire again and again until its deadline."""
+"""The longest wait for a fetch that is ahead of a linked partition's copy. Its offset may then be out of range."""
 _FAR_PLANS_PER_LIMIT: Final = 4
 """For a gateway in another zone, ``leader.plan_ahead_bytes`` is divided by the number of requested partitions, up to
 this many. Sending plans across zones costs money, and most expire before a consumer of many partitions has used them
@@ -69,7 +67,7 @@ class Target:
 class Fetch:
     """A pending Fetch request, with its limits and partitions resolved."""
 
-    def __init__(self, call: Call, partitions: HostedPartitions, limits: LeaderLimits) -> None:
+    def __init__(self, call: Call, partitions: HostedPartitions, limits: LeaderLimits, now_s: float) -> None:
         asked: LeaderFetch = call.request
         request = asked.body
         self.call = call
@@ -80,16 +78,12 @@ class Fetch:
         self.wants_records = request.max_bytes > 0
         self.max_bytes = min(request.max_bytes, limits.fetch_bytes_max)
         self.min_bytes: int = min(request.min_bytes, self.max_bytes) if self.wants_records else request.min_bytes
-        self.max_wait_s = min(request.max_wait_ms, limits.fetch_wait_ms_max) / 1000
+        self.deadline_s = now_s + min(request.max_wait_ms, limits.fetch_wait_ms_max) / 1000
         self.read_committed = request.read_committed
         self.targets = [
             Target(part, partitions.of_topic(part.topic or 0).get(part.partition))
             for part in fetch_codec(call.head.api_version).decode_positions(request)
         ]
-
-    @property
-    def may_wait(self) -> bool:
-        return self.min_bytes > 0 and self.max_wait_s > 0 and bool(self.targets)
 
 
 def _is_behind(
@@ -111,15 +105,15 @@ def _is_behind(
 class _Collected:
     """A Fetch response under construction."""
 
-    __slots__ = ("ahead", "available_bytes", "must_respond", "reading", "results", "size_bytes")
+    __slots__ = ("available_bytes", "is_ahead", "must_respond", "reading", "results", "size_bytes")
 
     def __init__(self) -> None:
         self.reading: asyncio.Task[None] | None = None
         """A pending read from the WAL. The response must be rebuilt when it finishes."""
         self.must_respond = False
         """Whether to respond regardless of ``min_bytes``, because there is an error or the consumer is lagging."""
-        self.ahead: list[HostedPartition] = []
-        """The linked partitions whose copies have not yet reached the fetch offset."""
+        self.is_ahead = False
+        """Whether a linked partition's copy has not yet reached its fetch offset."""
         self.size_bytes = 0
         """The size of the records in the response."""
         self.available_bytes = 0
@@ -146,85 +140,45 @@ class Fetcher:
         self._metrics = environment.metrics
         self._partitions = partitions
         self._unflushed = unflushed
-        self._waits: FetchWaits[HostedPartition, Fetch] = FetchWaits(self._limits.fetch_waits_max)
-        self._ready: list[Fetch] = []
+        self._waits = Waits()
         self._page_reads: set[asyncio.Task[object]] = set()
-        self._timer: asyncio.TimerHandle | None = None
-        self._timer_at = 0.0
         self._is_stopped = False
 
     def serve(self, call: Call) -> None:
         """Respond to a Fetch request now, or hold it until ``min_bytes`` are available or it times out."""
-        fetch = Fetch(call, self._partitions, self._limits)
-        found = self._collect(fetch)
-        lacking_bytes = fetch.min_bytes - found.available_bytes
-        if lacking_bytes <= 0 or found.must_respond or not (fetch.may_wait and self._waits.has_room):
-            self._respond(fetch, found)
+        self._attempt(Fetch(call, self._partitions, self._limits, self._clock.monotonic()), True)
+
+    def _attempt(self, fetch: Fetch, may_wait: bool) -> None:
+        found, wait_s = self._collect(fetch), fetch.deadline_s - self._clock.monotonic()
+        is_lacking = found.available_bytes < fetch.min_bytes and bool(fetch.targets) and not found.must_respond
+        if may_wait and is_lacking and wait_s > 0 and len(self._waits) < self._limits.fetch_waits_max:
+            partitions = [each.hosted for each in fetch.targets if each.hosted is not None]
+            wait_s = min(wait_s, _AHEAD_WAIT_S_MAX) if found.is_ahead else wait_s
+            self._waits.add(partial(self._attempt, fetch), partitions, wait_s)
         else:
-            self._wait(fetch, lacking_bytes, found.ahead)
+            self._respond(fetch, found)
 
-    def _wait(self, fetch: Fetch, lacking_bytes: int, ahead: Sequence[HostedPartition]) -> None:
-        wait_s = min(fetch.max_wait_s, _AHEAD_WAIT_S_MAX) if ahead else fetch.max_wait_s
-        self._waits.add(
-            fetch,
-            [each.hosted for each in fetch.targets if each.hosted is not None and each.hosted not in ahead],
-            lacking_bytes=lacking_bytes,
-            deadline=self._clock.monotonic() + wait_s,
-            read_committed=fetch.read_committed,
-        )
-        self._set_timer()
-
-    def advanced(self, hosted: HostedPartition, size_bytes: int, stable_bytes: int) -> None:
-        """Count a partition's newly readable bytes towards the ``min_bytes`` of waiting fetches, after its high
-        watermark has advanced.
-
-        read_committed fetches gain ``stable_bytes``, and all others ``size_bytes``. No response is sent until
-        ``respond_to_ready`` is called.
-        """
-        self._ready += self._waits.gained(hosted, size_bytes, stable_bytes)
+    def advanced(self, hosted: HostedPartition) -> None:
+        """Note that a partition's high watermark has advanced. Call ``respond_to_ready`` after the last one."""
         self.feed.changed(hosted)
+        self._waits.changed(hosted, may_wait=True)
 
     def failed(self, hosted: HostedPartition) -> None:
-        """Complete all fetches waiting on a partition, because it has left this leader or its log start offset has
-        moved."""
-        self._ready += self._waits.failed(hosted)
+        """End the waits for a partition, because it has left this leader or its log start offset has moved."""
         self.feed.changed(hosted)
+        self._waits.changed(hosted, may_wait=False)
         self.respond_to_ready()
 
     def respond_to_ready(self) -> None:
-        """Respond to the polls and fetches that have finished waiting, after all high watermarks have been advanced."""
         self.feed.publisher.publish()
-        if self._ready:
-            ready, self._ready = self._ready, []
-            for fetch in ready:
-                self._complete(fetch)
 
     def stop(self) -> None:
         """Discard all waiting fetches. The listener drops their connections."""
         self._is_stopped = True
         self.feed.publisher.end_all()
         self._waits.close()
-        self._ready.clear()
         for reading in self._page_reads:
             reading.cancel()
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
-
-    def _set_timer(self) -> None:
-        deadline = self._waits.next_deadline
-        if deadline is None or (self._timer is not None and self._timer_at <= deadline):
-            return
-        if self._timer is not None:
-            self._timer.cancel()
-        delay = max(_TIMER_S_MIN, deadline - self._clock.monotonic())
-        self._timer, self._timer_at = asyncio.get_running_loop().call_later(delay, self._expire), deadline
-
-    def _expire(self) -> None:
-        self._timer = None
-        self._ready += self._waits.expire(self._clock.monotonic())
-        self.respond_to_ready()
-        self._set_timer()
 
     def _complete(self, fetch: Fetch) -> None:
         self._respond(fetch, self._collect(fetch))
@@ -284,7 +238,7 @@ class Fetcher:
         if isinstance(start, OffsetRejected):
             if not self._is_ahead(hosted, part.fetch_offset, start.error_code):
                 return self._error(found, part, start.error_code, hosted)
-            found.ahead.append(hosted)
+            found.is_ahead = True
         offsets = start if isinstance(start, FetchBounds) else hosted.core
         result = PartitionResult(
             part.partition, offsets.high_watermark, offsets.last_stable_offset, offsets.log_start_offset

@@ -105,10 +105,10 @@ class Acks:
             self._waiters.append((lsn, future, result))
         return future
 
-    def durable(self, lsn: Lsn, advance: Callable[[HostedPartition, int, int], None]) -> None:
+    def durable(self, lsn: Lsn, advance: Callable[[HostedPartition, int], None]) -> None:
         """Advance high watermarks and send the waiting responses, now that WAL entries up to ``lsn`` are durable.
 
-        ``advance`` is called for each append, with the partition, its new high watermark and the size of the batches.
+        ``advance`` is called for each append, with the partition and its new high watermark.
         """
         if self._is_stopped:
             return
@@ -120,7 +120,7 @@ class Acks:
         group_bytes = 0
         while appended and appended[0].lsn <= lsn:
             first = appended.popleft()
-            advance(first.hosted, first.end_offset, first.size_bytes)
+            advance(first.hosted, first.end_offset)
             group_bytes += first.size_bytes
         while waiters and waiters[0][0] <= lsn:
             _, future, result = waiters.popleft()

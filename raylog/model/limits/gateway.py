@@ -86,8 +86,8 @@ class GatewayLimits:
     """How long a gateway waits for records from the gateway that caches them for the zone. After this timeout, it reads
     them directly from the bucket."""
     tail_copies_bytes: int = 128 * MIB
-    """Size of a gateway's cache of the newest batches, which serves the consumers that have caught up. The oldest batches
-    are evicted first, and none stays longer than twice ``gateway.plan_s_max``."""
+    """Size of a gateway's cache of the newest batches, which serves the consumers that have caught up. The oldest
+    batches are evicted first, and none stays longer than twice ``gateway.plan_s_max``."""
     peer_silence_s_max: float = 1.0
     """A gateway considers another gateway in its zone hung if it gets no response, even to pings, for this long. It
     then reads from the bucket or the leader process instead."""
