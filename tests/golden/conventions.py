@@ -21,7 +21,14 @@ from raylog.protocol.transport.frame_compression import CompressingProtocol, is_
 from raylog.protocol.transport.frame_memory import BLOCK_BYTES, FrameMemory, encode_offer, is_offer
 from raylog.protocol.transport.frame_references import Span, decode_reference
 from raylog.protocol.values import ms
-from raylog.protocol.wire import RequestHead, decode_request, encode_request, read_response, request_head, response_correlation_id
+from raylog.protocol.wire import (
+    RequestHead,
+    decode_request,
+    encode_request,
+    read_response,
+    request_head,
+    response_correlation_id,
+)
 from raylog.storage.reads.read_plan import ObjectRange, decode_read_plan, encode_read_plan
 from tests.golden.golden import Golden
 

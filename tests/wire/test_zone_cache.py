@@ -1,6 +1,5 @@
 """The gateways of a zone find each other through the controller, and share what they read from the bucket."""
 
-import asyncio
 from collections import Counter
 from itertools import cycle
 from pathlib import Path

@@ -30,10 +30,12 @@ from raylog.model.routing import (
 )
 from raylog.model.security import OPEN, ListenerSecurity
 from raylog.protocol.internal.connection import ERROR_BIT, OFFER_BIT, decode_chain, decode_origin, has_error
+from raylog.protocol.internal.feed import Poll
+from raylog.protocol.internal.requests import read_leader_request
 from raylog.protocol.internal.writes import is_batch_table
 from raylog.protocol.transport.framing import FrameProtocol
 from raylog.protocol.values import NO_THROTTLE
-from raylog.protocol.wire import decode_request, decode_response, encode_request, encode_response
+from raylog.protocol.wire import decode_request, decode_response, encode_request, encode_response, request_head
 from raylog.storage.stores.memory_store import MemoryStore
 from raylog.storage.stores.object_store import ObjectStore
 from raylog.storage.wals.wal import FlushPolicy
@@ -110,7 +112,8 @@ class Controller:
 
 
 Script = Callable[[Any, Any], Any | Awaitable[Any]]
-"""(head, request) -> a response entity, None for no response, or an awaitable of either."""
+"""(head, request) -> a response entity, None for no response, or an awaitable of either. If the script has a
+``publisher``, that gets the polls of the feed. Otherwise they are plain fetches, as for an earlier release."""
 
 
 class ScriptedLeader:
@@ -188,6 +191,14 @@ class _LeaderConnection(FrameProtocol):
                 self._start(self._answer_rows(rows, self.leader.script(head, request)))
             return
         head, request = decode_request(frame)
+        publisher = getattr(self.leader.script, "publisher", None)
+        if (
+            publisher
+            and head.api_key == 1
+            and isinstance(poll := read_leader_request(frame, request_head(frame)), Poll)
+        ):
+            publisher.serve(poll, lambda updates: self.write(updates.encode(head.correlation_id)))
+            return
         if head.correlation_id & OFFER_BIT:  # respond like a version without compression
             self.leader.compression_offers += 1
             nothing = OffsetForLeaderEpochResponse(throttle_time=NO_THROTTLE, topics=())

@@ -15,11 +15,12 @@ from raylog.model.runtime.clock import SystemClock
 from raylog.protocol.batches.batch import read_header
 from raylog.protocol.batches.records import Record, encode_batch
 from raylog.protocol.internal.connection import PLAN_BIT
+from raylog.protocol.internal.feed import Update
 from raylog.storage.reads.read_plan import ObjectRange, encode_read_plan
 from raylog.storage.stores.memory_store import MemoryStore
 from raylog.storage.stores.object_store import Priority
 from raylog.storage.stores.retrying_store import RetryingStore
-from tests.unit.gateway.fetch.test_fetch import Log, answered, errors_of, fetch, records_of, response
+from tests.unit.gateway.fetch.test_fetch import FeedLog, answered, errors_of, fetch, records_of, response
 
 BLOCK = 1 << 20
 HEAD = b"what stands before"
@@ -61,7 +62,7 @@ class CountingStore(MemoryStore):
             self.held_blocks_max = max(self.held_blocks_max, self.under_way + -(-int(held_bytes) // BLOCK))
 
 
-class OldLog(Log):
+class OldLog(FeedLog):
     """A leader that has nothing in memory: for each partition the plan from the offset on, within the request's
     bytes."""
 
@@ -87,6 +88,10 @@ class OldLog(Log):
             body += records
         await store.put(f"o/{partition}", [bytes(body)])
         self.ranges[partition], self.contents[partition] = ranges, found
+
+    def update(self, cursor, bytes_max):
+        end = len(self.contents[cursor.key[1]])
+        return Update(cursor.key, 0, end, end, 0)
 
     async def __call__(self, head, request):
         self.asked += 1

@@ -219,7 +219,7 @@ async def test_only_partitions_without_a_plan_are_requested_and_without_waiting(
     await client.ask(fetch({("t", 0): 0}, part_bytes=BLOCK))
     leader = world.leaders[1]
 
-    async def ask(*, at_once=True, **offsets):
+    async def ask(**offsets):
         """Fetch, check each partition's records, and return the partitions that were requested from the leader."""
         seen = len(leader.requests)
         wanted = {("t", int(name[1:])): at for name, at in offsets.items()}
@@ -228,27 +228,26 @@ async def test_only_partitions_without_a_plan_are_requested_and_without_waiting(
             at = wanted["t", partition]
             assert records == b"".join(log.contents[partition][at : at + PER_FETCH])
         asked = leader.requests[seen:]
-        assert all((request.min_bytes == to_ms(request.max_wait) == 0) == at_once for request in asked)
+        assert all(request.min_bytes == to_ms(request.max_wait) == 0 for request in asked)
         return [part.partition for request in asked for topic in request.topics for part in topic.partitions]
 
     assert await ask(p0=PER_FETCH, p1=0) == [1]
     assert await ask(p0=2 * PER_FETCH, p1=PER_FETCH) == []
     assert await ask(p0=3 * PER_FETCH, p1=2 * PER_FETCH, p2=0) == [2], "which has nothing yet"
-    assert sorted(await ask(p0=4 * PER_FETCH, p1=0, at_once=False)) == [0, 1], "the first plan is half used"
+    assert sorted(await ask(p0=4 * PER_FETCH, p1=0)) == [0, 1], "the first plan is half used"
     assert await ask(p0=5 * PER_FETCH, p1=PER_FETCH) == []
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("isolation", [0, 1])
-async def test_a_partition_at_its_end_costs_one_standing_poll_while_others_have_plans(old, isolation):
+async def test_a_partition_at_its_end_costs_no_request_while_others_have_plans(old, isolation):
     world, _, log = await old(20, 3, plan_s_max=100.0)
     log.ahead_bytes = 30 * BATCH_VALUE_BYTES
     client, leader = await world.client(), world.leaders[1]
     for offset in range(0, 20, PER_FETCH):
         answer = await client.ask(fetch({("t", 0): offset, ("t", 1): 3}, part_bytes=BLOCK, isolation=isolation))
         assert records_of(answer) == {("t", 0): b"".join(log.contents[0][offset : offset + PER_FETCH]), ("t", 1): b""}
-        leader.script = lambda head, request: None
-    assert [[part.partition for part in request.topics[0].partitions] for request in leader.requests] == [[0, 1], [1]]
+    assert [[part.partition for part in request.topics[0].partitions] for request in leader.requests] == [[0, 1]]
 
 
 @pytest.mark.long

@@ -7,15 +7,23 @@ import pytest
 from kio.schema.errors import ErrorCode
 
 from raylog.gateway.fetch.feed_sources import FeedSources
+from raylog.model.limits.rounds import RoundLimits
 from raylog.model.load import weight
 from raylog.model.partners import first_place, shard_of
+from raylog.model.runtime.clock import SystemClock
+from raylog.model.runtime.rounds import Pace
 from raylog.protocol.batches.batch import read_header
 from raylog.protocol.batches.records import Record, encode_batch
 from raylog.protocol.gather import RecordsParts
 from raylog.protocol.internal.connection import PLAN_BIT
+from raylog.protocol.internal.feed import Update
+from raylog.protocol.internal.publisher import Publisher
 from raylog.protocol.messages import make, request_types, response_types
 from raylog.protocol.values import NO_THROTTLE, ms, to_ms
 from raylog.storage.reads.read_plan import ObjectRange, encode_read_plan
+
+TOPIC_ID = UUID(bytes=b"t".ljust(16, b"\1"))
+"""The id that ``World.topic`` gives the topic ``t``."""
 
 
 def fetch(
@@ -123,6 +131,33 @@ class Log:
         return response(head.api_version, topics)
 
 
+class FeedLog(Log):
+    """A leader script that also publishes a feed. ``Log`` declines it."""
+
+    def __init__(self):
+        super().__init__()
+        self.publisher = Publisher(self.update, Pace(RoundLimits(length_ms_max=0.0), SystemClock(), lambda: 0.0), 100)
+
+    def append(self, partition, *batches):
+        super().append(partition, *batches)
+        self.publisher.changed((TOPIC_ID.int, partition))
+        self.publisher.publish()
+
+    def update(self, cursor, bytes_max):
+        update = Update(cursor.key, 0, self.end_offset(cursor.key[1]), 1000, 0)
+        update.first_offset, update.records = cursor.offset, b"".join(self.records(cursor.key[1], cursor.offset))
+        return update
+
+    @property
+    def waits(self):
+        """Whether a gateway has subscribed, which it does when a consumer has caught up."""
+        return self.publisher.partitions
+
+    @waits.setter
+    def waits(self, count):
+        assert not count, "a gateway with a feed sends no fetch that waits"
+
+
 def answered(version, part, records, *, has_plan=False, high_watermark=1000, last_stable_offset=1000):
     values = {
         "partition_index": part.partition,
@@ -211,17 +246,18 @@ async def test_a_tiny_limit_gives_one_batch_of_one_leader(world):
         assert list(records_of(answer).values()) == [batch(0), b""]
 
 
-async def test_a_fetch_over_several_leaders_wakes_when_any_of_them_has_records(make_world):
-    world, first, second = await make_world(plan_s_max=600.0), Log(), Log()
+@pytest.mark.parametrize("kind", [FeedLog, Log])
+async def test_a_fetch_over_several_leaders_wakes_when_any_of_them_has_records(make_world, kind):
+    world, first, second = await make_world(plan_s_max=600.0), kind(), kind()
     await world.leader(1, first)
     await world.leader(2, second)
     await world.topic("t", [1, 2])
     client = await world.client()
     client.send(fetch({("t", 0): 0, ("t", 1): 0}, max_wait_ms=60_000))
-    await world.until(lambda: first.waits == second.waits == 1)
+    await world.until(lambda: first.waits and second.waits)
     second.append(1, batch(0))
     assert records_of((await client.receive())[1]) == {("t", 0): b"", ("t", 1): batch(0)}
-    assert (first.requests, second.requests) == (2, 2), "the poll that waited has brought the records"
+    assert kind is Log or first.requests == second.requests == 1, "the feed has brought the records"
 
 
 @pytest.fixture
@@ -230,20 +266,20 @@ def second_leader_is_far(monkeypatch):
 
 
 @pytest.mark.usefixtures("second_leader_is_far")
-async def test_in_a_fetch_that_spans_zones_each_change_costs_one_request(make_world):
-    world, logs = await make_world(plan_s_max=600.0), [Log(), Log()]
+async def test_in_a_fetch_that_spans_zones_a_change_costs_no_request(make_world):
+    world, logs = await make_world(plan_s_max=600.0), [FeedLog(), FeedLog()]
     for leader_id, log in enumerate(logs, 1):
         await world.leader(leader_id, log)
     await world.topic("t", [1, 2])
     client, offsets = await world.client(), [0, 0]
     for partition in (0, 0, 1, 0):
         client.send(fetch({("t", 0): offsets[0], ("t", 1): offsets[1]}, max_wait_ms=60_000))
-        await world.until(lambda: [log.waits for log in logs] == [offset + 1 for offset in offsets])
+        await world.until(lambda: all(log.waits for log in logs))
         logs[partition].append(partition, batch(offsets[partition]))
         expected = {("t", partition): batch(offsets[partition]), ("t", 1 - partition): b""}
         assert records_of((await client.receive())[1]) == expected
         offsets[partition] += 1
-    assert [log.requests for log in logs] == [1 + 3, 1 + 2], "after the first, all are polls"
+    assert [log.requests for log in logs] == [1, 1]
 
 
 @pytest.mark.usefixtures("second_leader_is_far")
@@ -258,17 +294,19 @@ async def test_a_stalled_leader_does_not_hold_up_a_response_that_is_known(make_w
         assert not errors["t", 0] and errors["t", 1]
 
 
-async def test_min_bytes_is_met_by_the_sum_of_several_leaders(make_world):
-    world, first, second = await make_world(plan_s_max=600.0), Log(), Log()
+@pytest.mark.parametrize("kind", [FeedLog, Log])
+async def test_min_bytes_is_met_by_the_sum_of_several_leaders(make_world, kind):
+    world, first, second = await make_world(plan_s_max=600.0), kind(), kind()
     await world.leader(1, first)
     await world.leader(2, second)
     await world.topic("t", [1, 2])
     client = await world.client()
     one = batch(0, size=100)
     client.send(fetch({("t", 0): 0, ("t", 1): 0}, max_wait_ms=60_000, min_bytes=2 * len(one)))
-    await world.until(lambda: first.waits == second.waits == 1)
+    await world.until(lambda: first.waits and second.waits)
     first.append(0, one)
-    await world.until(lambda: first.waits == second.waits == 2)
+    (tail,) = world.gateway._server.services.fetches.feeds.of(1).tails.values()
+    await world.until(lambda: tail.latest.high_watermark)
     second.append(1, one)
     assert records_of((await client.receive())[1]) == {("t", 0): one, ("t", 1): one}
 

@@ -9,11 +9,10 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 from prometheus_client import CollectorRegistry
 
-from raylog.gateway.fetch.planned_reads import Bounds, Ranges, _after, assemble, begin_reads, resolve_ranges
+from raylog.gateway.fetch.planned_reads import Bounds, Ranges, assemble, begin_reads, resolve_ranges
 from raylog.model.runtime.clock import SystemClock
 from raylog.protocol.batches.batch import list_headers, read_header
 from raylog.protocol.batches.records import Record, encode_batch
-from raylog.protocol.gather import RecordsParts
 from raylog.storage.reads.block_cache import BlockCache
 from raylog.storage.reads.read_plan import ObjectRange, ReadPlan
 from raylog.storage.stores.local_store import LocalStore
@@ -145,8 +144,3 @@ async def test_whole_batches_within_offsets_and_limit(
 def test_a_reader_is_behind_if_many_objects_or_bytes_follow(range_bytes, log_end_offset, is_behind) -> None:
     wanted = [ObjectRange(f"o/{n}", 0, range_bytes, 1000 + 10 * n, 1009 + 10 * n) for n in range(2)]
     assert Ranges(wanted, [None, None]).is_behind(log_end_offset) == is_behind
-
-
-def test_a_range_in_a_leaders_tail_cache_is_not_read_ahead_from_the_bucket() -> None:
-    plan = ReadPlan((ObjectRange("o/1", 4, 100, 0, 9), ObjectRange("\0tail", 0, 100, 10, 19)))
-    assert list(_after(plan, Bounds(0, 20, 1000, True), RecordsParts())) == [("o/1", 4, 100)]

@@ -9,7 +9,7 @@ from kio.schema.errors import ErrorCode
 from raylog.model.acls import Acl, Operation, Pattern, Permission, Resource
 from raylog.protocol.internal.connection import PLAN_BIT
 from raylog.protocol.wire import encode_request
-from tests.unit.gateway.fetch.test_fetch import Log, batch, errors_of, fetch, planned, records_of
+from tests.unit.gateway.fetch.test_fetch import FeedLog, Log, batch, errors_of, fetch, planned, records_of
 
 
 @pytest.mark.long
@@ -109,23 +109,23 @@ async def test_a_client_that_loses_read_permission_gets_no_records(world):
     assert len(leader.requests) == 2
 
 
-async def test_a_repeated_fetch_gets_a_small_response_when_response_memory_runs_out(make_world):
+@pytest.mark.parametrize("kind", [FeedLog, Log])
+async def test_a_repeated_fetch_gets_a_small_response_when_response_memory_runs_out(make_world, kind):
     """Other clients' unread responses exhaust the memory while the repeated fetch waits."""
     world = await make_world(answer_bytes_max=10_000)
-    log = Log()
+    log = kind()
     log.append(0, batch(0))
-    leader = await world.leader(1, log)
+    await world.leader(1, log)
     topic_id = await world.topic("t", [1])
     client = await world.client()
     await client.ask(fetch({(topic_id, 0): 0}, version=16))
     client.send(fetch({(topic_id, 0): 1}, version=16))
-    await leader.received(2)
+    await world.until(lambda: log.waits)
     unsent_responses = world.gateway._server.services.fetches.response_budget
     unsent_responses.take(world.limits.fetch_total_bytes_max + 1)
     large = [batch(offset, size=11_000) for offset in (1, 2)]
     log.append(0, *large)
     assert records_of((await client.receive())[1]) == {(topic_id, 0): large[0]}
-    assert [request.max_bytes for request in leader.requests] == [1 << 20, 1 << 20, 10_000]
     unsent_responses.give_back(world.limits.fetch_total_bytes_max + 1)
 
 
@@ -168,25 +168,21 @@ async def test_a_partition_that_is_named_twice_keeps_its_first_place_and_its_las
         assert world.gateway._server.services.fetches.subscribed_partitions == len(expected)
 
 
-@pytest.mark.parametrize("is_used", [True, False])
-async def test_records_that_arrive_between_fetches_count_against_the_memory_budget(make_world, is_used):
-    world, logs = await make_world(plan_s_max=600.0), [Log(), Log()]
+async def test_records_that_arrive_between_fetches_count_against_the_limit_of_the_tails(make_world):
+    world, logs = await make_world(plan_s_max=600.0), [FeedLog(), FeedLog()]
     for leader_id, log in enumerate(logs, 1):
         await world.leader(leader_id, log)
     await world.topic("t", [1, 2])
-    client, budget = await world.client(), world.gateway._server.services.fetches.response_budget
+    client, fetches = await world.client(), world.gateway._server.services.fetches
     client.send(fetch({("t", 0): 0, ("t", 1): 0}))
     await world.until(lambda: all(log.waits for log in logs))
     logs[0].append(0, batch(0))
     await client.receive()
-    logs[1].append(1, batch(0))
-    await world.until(lambda: budget.taken_bytes == len(batch(0)))
-    if is_used:
-        assert records_of(await client.ask(fetch({("t", 0): 1, ("t", 1): 0})))["t", 1] == batch(0)
-    else:
-        await client.close()
-    await world.until(lambda: not budget.taken_bytes)
-    assert logs[1].requests == 2
+    logs[1].append(1, large := batch(0, size=50_000))
+    await world.until(lambda: fetches.feeds.used_bytes > len(large))
+    assert not fetches.response_budget.taken_bytes
+    assert records_of(await client.ask(fetch({("t", 0): 1, ("t", 1): 0})))["t", 1] == large
+    assert logs[1].requests == 1
 
 
 async def test_a_consumer_beyond_the_gateways_limit_leaves_room_for_others(make_world):

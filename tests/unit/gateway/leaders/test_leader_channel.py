@@ -22,7 +22,7 @@ from raylog.model.errors import RetryError, StaleRouteError, UnansweredError
 from raylog.model.ids import LeaderId, LogEpoch
 from raylog.protocol.internal.connection import encode_ping
 from raylog.protocol.values import ms
-from raylog.protocol.wire import decode_response, encode_request
+from raylog.protocol.wire import decode_response
 
 _OFFSETS = (23, 4)
 """OffsetForLeaderEpoch's key and version."""

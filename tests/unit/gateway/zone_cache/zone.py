@@ -23,7 +23,7 @@ from raylog.model.errors import NotFoundError, RetryError
 from raylog.model.features import METADATA_VERSION
 from raylog.model.limits import Limits
 from raylog.model.limits.gateway import GatewayLimits
-from raylog.model.routing import EMPTY_ROUTING_TABLE
+from raylog.model.routing import EMPTY_ROUTING_TABLE, GatewayEndpoint
 from raylog.model.runtime.logs import role_logger
 from raylog.protocol.handshake import ClusterSecret
 from raylog.protocol.transport.node_listener import OtherNodes
