@@ -30,6 +30,7 @@ from raylog.gateway.leaders.budget import Budget
 from raylog.gateway.leaders.leader_channel import Encode, Lane, LeaderChannel
 from raylog.gateway.leaders.produce_channel import ProduceChannel
 from raylog.gateway.leaders.routing import RouteFollower
+from raylog.gateway.leaders.write_rounds import WriteRounds
 from raylog.gateway.leaders.zone_traffic import Link, ZoneTraffic, node_zone
 from raylog.model.errors import RetryError, StaleRouteError
 from raylog.model.features import RELAY_SINCE
@@ -41,6 +42,7 @@ from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.clock import Clock, Random
 from raylog.model.runtime.logs import RoleLogger, fields
 from raylog.model.runtime.patience import PatientTimeout, PatientTimer
+from raylog.model.runtime.rounds import Pace
 from raylog.model.runtime.tasks import discard_result, start_background, wait_and_discard
 from raylog.protocol.internal.connection import CHAIN_MAX, Origin, encode_ping
 from raylog.protocol.relay.relay import Relay
@@ -87,6 +89,7 @@ class LeaderChannels:
         log: RoleLogger,
         wake: Wake,
         name: str,
+        pace: Pace,
         zone: str | None = None,
         zones: ZoneTraffic | None = None,
         memory: FrameMemory | None = None,
@@ -120,6 +123,7 @@ class LeaderChannels:
         self._zones = zones
         self.memory = memory
         self._relay = relay
+        self._rounds = WriteRounds(pace, None if relay is None else relay.ring)
         self._connect = connect
         self._turn_queue = TurnQueue(clock, SHARED_TURN_S)
         self._channels: dict[tuple[LeaderId, Lane], LeaderChannel] = {}
@@ -291,7 +295,9 @@ class LeaderChannels:
         if lane in (Lane.PRODUCE, Lane.ACKS_0):
             self._connections = self._connections % CHAIN_MAX + 1
             origin = Origin(f"{self._process}/{leader_id}/{lane}".encode(), self._connections)
-            channel = ProduceChannel(endpoint, budget, self._clock, origin=origin, on_lost=on_lost, memory=self.memory)
+            channel = ProduceChannel(
+                endpoint, budget, self._clock, origin=origin, on_lost=on_lost, memory=self.memory, rounds=self._rounds
+            )
         else:
             turns = Turns(self._turn_queue) if lane is Lane.OTHER else None  # a client has only one Fetch at a leader
             channel = LeaderChannel(endpoint, budget, self._clock, on_lost=on_lost, turns=turns)

@@ -114,6 +114,7 @@ class Leaders:
             log=log,
             wake=controller.wake_leader,
             name=f"{node}/{index}",
+            pace=self.pace,
             zone=zone,
             zones=zones,
             memory=memory,

@@ -1,12 +1,11 @@
 """The Produce connection to a leader, on which the batches of all clients share tables (``protocol.internal.writes``).
 
 - A table leaves at the end of its event loop iteration, or sooner if it is full. No other frame overtakes it.
-- A small table may *linger* for more rows if another client's table has just left, and only while earlier rows await
-  their results. So neither a lone request nor a lone client ever waits.
+- While the gateway is short of CPU time, a table that follows another client's waits for the end of the write round,
+  but only while earlier rows await their results. So neither a lone request nor a lone client ever waits.
 - Each row has its own result, timeout and failure, under the rules of ``leader_channel``.
 """
 
-import asyncio
 from math import inf
 from typing import Final
 
@@ -14,6 +13,7 @@ from kio.schema.errors import ErrorCode
 
 from raylog.gateway.leaders.budget import Budget
 from raylog.gateway.leaders.leader_channel import SUSPENDED_S, LeaderChannel, OnLost
+from raylog.gateway.leaders.write_rounds import WriteRounds
 from raylog.model.errors import RetryError, StaleRouteError, UnansweredError
 from raylog.model.routing import LeaderEndpoint
 from raylog.model.runtime.buffers import Buffer
@@ -25,10 +25,8 @@ from raylog.protocol.internal.writes import BatchTable, Row, decode_results, is_
 from raylog.protocol.produce_results import BatchResult
 from raylog.protocol.transport.frame_memory import BLOCK_BYTES, FrameMemory
 
-TABLE_GAP_S: Final = 0.004
-"""A table lingers until this long after the previous one. That is half a write on a regional file system."""
-_LINGERING_BYTES_MAX: Final = 12 << 10
-"""Less than a full batch of Java's producer, and enough for the relay."""
+_WAITING_BYTES_MAX: Final = 12 << 10
+"""A larger table waits only to share a ring write. This is less than a full batch of Java's producer."""
 SHARED_BYTES_MAX: Final = 60 << 10
 """Requests share a table up to this size, so that it fits the leader's receive buffer."""
 _ROWS_MAX: Final = 128
@@ -65,20 +63,23 @@ class ProduceChannel(LeaderChannel):
         origin: Origin,
         on_lost: OnLost,
         memory: FrameMemory | None,
+        rounds: WriteRounds,
     ) -> None:
         super().__init__(endpoint, budget, clock, on_lost=on_lost, memory=memory)
         self._origin = origin
+        self._rounds = rounds
         self._last_chain = NO_CHAIN
         self._flights: dict[int, Flight] = {}
         self._oldest_flight: int | None = None
         self._table = BatchTable(0)
         self._has_records = False
         """Whether the table has batches. References get their own tables, which may be compressed."""
-        self._begun_s = self._left_s = -inf
-        """When the table got its first row, and when the previous one left."""
+        self._begun_s = -inf
+        """When the table got its first row."""
         self._row_chain = NO_CHAIN
         """The chain of the latest row."""
-        self._table_timer: asyncio.TimerHandle | None = None
+        self._is_in_round = False
+        """Whether the table waits for the end of the round."""
 
     def new_chain(self) -> Chain:
         if not self._has_chains:
@@ -101,15 +102,18 @@ class ProduceChannel(LeaderChannel):
             report("a batch for a leader cannot be encoded", error)
             self._loop.call_soon(flight.settle, RequestFailedError(ErrorCode.unknown_server_error))
             return
-        is_small = table.size_bytes < _LINGERING_BYTES_MAX
+        is_relayed = self.is_relaying
+        gains_by_waiting = is_relayed or table.size_bytes < _WAITING_BYTES_MAX
         if table.count == 1:
-            self._begun_s, left_s = now_s, self._left_s + TABLE_GAP_S - now_s
-            if left_s > 0 and is_small and has_records and self._flights and row.chain != self._row_chain:
-                self._table_timer = self._loop.call_later(left_s, self._end_lingering)
-            else:
-                self._loop.call_soon(self._send_unless_lingering)
-        elif not is_small:
-            self._stop_lingering()
+            self._begun_s = now_s
+            if gains_by_waiting and has_records and self._flights and row.chain != self._row_chain:
+                self._is_in_round = self._rounds.join(self._end_round, is_relayed=is_relayed)
+            if not self._is_in_round:
+                self._loop.call_soon(self._send_unless_in_round)
+        elif not gains_by_waiting:
+            self._leave_round()
+        if gains_by_waiting:
+            self._rounds.count(flight.size_bytes)
         self._row_chain = row.chain
         self._flights[table.first + table.count - 1] = flight
         self.budget.take(flight.size_bytes)
@@ -143,24 +147,22 @@ class ProduceChannel(LeaderChannel):
         # Not immediately: the outcomes of earlier batches, such as their timeouts, may already be scheduled.
         self._loop.call_soon(_settle_all, settled)
         if len(self._flights) == self._table.count:
-            self._stop_lingering()
+            self._leave_round()
         self.budget.give_back(sum([flight.size_bytes for flight, _ in settled]))
 
     def _has_late_produce(self) -> bool:
         return super()._has_late_produce() or any(_is_late(flight) for flight in self._flights.values())
 
-    def _stop_lingering(self) -> None:
-        if self._table_timer is not None:
-            self._table_timer.cancel()
-            self._table_timer = None
-            self._loop.call_soon(self._send_unless_lingering)
+    def _leave_round(self) -> None:
+        if self._is_in_round:
+            self._is_in_round = False
+            self._loop.call_soon(self._send_unless_in_round)
 
-    def _send_unless_lingering(self) -> None:
-        if self._table_timer is None:
+    def _send_unless_in_round(self) -> None:
+        if not self._is_in_round:
             self._send_table(is_last=True)
 
-    def _end_lingering(self) -> None:
-        self._table_timer = None
+    def _end_round(self) -> None:
         self._send_table(is_last=True)
 
     def _send_buffers(self, buffers: list[Buffer], has_records: bool) -> None:
@@ -172,8 +174,7 @@ class ProduceChannel(LeaderChannel):
         table = self._table
         if not table.count or self.is_closed:
             return
-        self._left_s = self._clock.monotonic()
-        if self._left_s - self._begun_s > SUSPENDED_S and self.is_open and self._has_late_row(table):
+        if self._clock.monotonic() - self._begun_s > SUSPENDED_S and self.is_open and self._has_late_row(table):
             self.abort()  # the other rows are resent or fail, as after any lost connection
             return
         self._send_buffers(self._take_table().encode(), self._has_records)
@@ -184,9 +185,7 @@ class ProduceChannel(LeaderChannel):
         return any(_is_late(self._flights[table.first + offset]) for offset in range(table.count))
 
     def _take_table(self) -> BatchTable:
-        if self._table_timer is not None:
-            self._table_timer.cancel()
-            self._table_timer = None
+        self._is_in_round = False
         table = self._table
         self._table = BatchTable(table.first + table.count)
         return table

@@ -134,6 +134,7 @@ _COMMONLY_TUNED: Final = frozenset(
         *("compaction.segment_bytes", "compaction.cleaning_bytes", "compaction.cleaning_keys_max"),
         *("garbage.grace_s", "garbage.interval_s", "garbage.erase_after_rounds", "log.trim_grace_s"),
         *("links.copy_bytes_max", "links.quiet_s", "links.hold_s_max"),
+        "rounds.length_ms_max",
     }
 )
 
@@ -167,7 +168,7 @@ def document() -> str:
             for name, value, _ in _all()
             if name.startswith(f"{group}.") and name not in _COMMONLY_TUNED
         ]
-        lines += [f"- {', '.join(others)}"]
+        lines += [f"- {', '.join(others)}"] if others else []
     lines += ["", _DEPENDENT]
     for each in DEPENDENCIES:
         factor = "" if each.factor == 1 else f"{each.factor:g} times "
@@ -209,7 +210,7 @@ def _shown(name: str, value: float) -> str:
                 return f"{value // size:,} {unit}{per}"
         return f"{value:,} bytes{per}"
     if "ms" in words:
-        return f"{value:,} ms"
+        return f"{value:,.10g} ms"
     if "s" in words:
         return f"{value:,g}/s" if "per" in words else f"{value:,g} s"
     return f"{value:,}"

@@ -93,7 +93,7 @@ class Leader:
             metrics=LeaderMetrics(registry, leader_id),
             logger=logger,
             fail=self.fail,
-            relay=None if relay_files is None else Relay(relay_files, "leader", limits.relay, clock, logger),
+            relay=None if relay_files is None else Relay(relay_files, "leader", limits.relay, clock, logger, pace),
         )
         self._node_id = node_id
         self._wal = wal
@@ -147,6 +147,8 @@ class Leader:
             raise StaleRouteError("The leader was closed during startup.")
         parts = self._parts = self._make_parts(environment, recovered, self._wal)
         parts.start()
+        if isinstance(self._wal, FileWal):
+            self._wal.follow(environment.pace)
         if (relay := environment.relay) is not None:
             wal_folder = self._wal.report_writes(relay.wal.add) if isinstance(self._wal, FileWal) else None
             self._tasks.begin(relay.run(wal_folder))

@@ -2,11 +2,10 @@
 
 from typing import Any
 
-from raylog.gateway.leaders.produce_channel import TABLE_GAP_S
 from raylog.protocol.internal.writes import decode_batches
 from tests.sim.trace import Trace
 
-TABLE_EVENTS = ("table-shared", "table-lingered", "table-after-requests")
+TABLE_EVENTS = ("table-shared", "table-waited", "table-after-requests")
 """Each is traced at most once for a connection."""
 
 
@@ -21,8 +20,8 @@ class TableWatch:
     def add(self, frame: bytes, channel: Any) -> None:
         _, rows = decode_batches(frame)
         is_shared = len({row.chain for row in rows}) > 1
-        has_lingered = TABLE_GAP_S / 10 < channel._left_s - channel._begun_s <= TABLE_GAP_S
-        for event, has_happened in zip(TABLE_EVENTS, (is_shared, has_lingered, self.has_requests), strict=True):
+        has_waited = channel._begun_s < channel._rounds._round._ran_s == channel._clock.monotonic()
+        for event, has_happened in zip(TABLE_EVENTS, (is_shared, has_waited, self.has_requests), strict=True):
             if has_happened and event not in self._traced:
                 self._traced.add(event)
                 self._trace.event(event, self._sender)

@@ -5,7 +5,7 @@ from contextlib import closing, suppress
 from dataclasses import replace
 from typing import Any
 
-from raylog.gateway.leaders.produce_channel import TABLE_GAP_S, ProduceChannel
+from raylog.gateway.leaders.produce_channel import ProduceChannel
 from raylog.gateway.presence import STUCK_S
 from raylog.leader.leader import Leader
 from raylog.model.admin import Move
@@ -16,7 +16,7 @@ from tests.sim.nemesis import Nemesis
 from tests.sim.producer.profiles import LIBRDKAFKA, PROFILES, Settings
 from tests.sim.request_faults import Fault, Trap
 from tests.sim.run import Run
-from tests.sim.shape import Shape, limits
+from tests.sim.shape import ALWAYS_BUSY_S, Shape, limits
 from tests.sim.transactions import OLD, Lost, Transaction, Transactor
 
 _LIMITS = limits(checkpoint_slots=40, trim_grace_s=60.0)
@@ -30,6 +30,7 @@ PIPELINED_SHAPE = Shape(
 _DELAYED = ("bucket leader put-new leaders/log", "bucket gateway put-new uploads", "response leader gateway")
 OVERTAKING_SHAPE = Shape(gateways=1, limits=_LIMITS)
 """With one broker, a producer keeps its connection when a partition moves."""
+BUSY_SHAPE = replace(OVERTAKING_SHAPE, busy_period_s=ALWAYS_BUSY_S)
 SLOW_LEADERS_SHAPE = Shape(limits=replace(_LIMITS, gateway=replace(_LIMITS.gateway, straggler_s_max=0.5)))
 _STALL_S = 3.0
 """Long enough for a gateway to find a request overdue, and far shorter than the request's timeout."""
@@ -88,32 +89,32 @@ async def _write_during_move(run: Run, name: str) -> None:
 
 
 async def suspended_table(run: Run) -> None:
-    """Suspend a gateway while a table lingers, until the client of its row has long given up."""
-    run.world.is_over = True  # the usual clients' tables would linger too
-    await Process(run.loop, "lingerer", "clients").run(_abandon_lingering_row(run))
+    """Suspend a gateway while a table waits for its round, until the client of its row has long given up."""
+    run.world.is_over = True  # the usual clients' tables would wait too
+    await Process(run.loop, "impatient", "clients").run(_abandon_waiting_row(run))
 
 
-async def _abandon_lingering_row(run: Run) -> None:
-    client, cluster, part = run.client("lingerer"), run.cluster, Part("lingering", 0)
+async def _abandon_waiting_row(run: Run) -> None:
+    client, cluster, part = run.client("impatient"), run.cluster, Part("waiting", 0)
     await kafka.ensure_topic(client, part.topic, 1, {"raylog.wal": "object"})
     await asyncio.sleep(3.0)  # for the topic's route, and the usual clients' last batches
 
     def send(connection: Connection) -> asyncio.Future[Any]:
         return kafka.send_batch(connection, part, kafka.batch_of(["x"], run.clock.wall_ms()))
 
-    def is_lingering() -> bool:
+    def is_waiting() -> bool:
         channels = (each.protocol for each in cluster.network.open)
-        return any(isinstance(each, ProduceChannel) and each._table_timer for each in channels)
+        return any(isinstance(each, ProduceChannel) and each._is_in_round for each in channels)
 
     with closing(await client.connect(Connection)) as one, closing(await client.connect(Connection)) as other:
         for _ in range(50):
             _, before = kafka.produce_outcome(await send(one))
             responses = [send(one), send(other)]
-            await asyncio.sleep(TABLE_GAP_S * 0.75)
-            if is_lingering():
+            await asyncio.sleep(0.003)
+            if is_waiting():
                 break
             await asyncio.gather(*responses)
-        assert is_lingering(), "no table has lingered"
+        assert is_waiting(), "no table has waited"
         cluster.pause(cluster.gateways[0], STUCK_S + 0.2)
         for response in responses:
             response.cancel()

@@ -50,7 +50,7 @@ from tests.sim.relay.file_system import SimFileSystem
 from tests.sim.shape import Shape
 
 WAL_URLS = {"object": "object:", "file": "file:///file", "zones": "zones:s3://a,s3://b,s3://c"}
-_BUSY_CORES = 0.6
+_BUSY_CORES = 0.75
 _BUSY_SHARE = 0.7
 
 

@@ -28,6 +28,7 @@ from tests.sim.mount_scenarios import MOUNTS_SHAPE, dead_target, lost_file_serve
 from tests.sim.nemesis import Nemesis
 from tests.sim.node_upload_scenarios import SHARED_UPLOADS_SHAPE, hung_uploaders, lost_uploaders
 from tests.sim.order_scenarios import (
+    BUSY_SHAPE,
     EXPIRED_UPLOADS_SHAPE,
     OVERTAKING_SHAPE,
     PIPELINED_SHAPE,
@@ -50,7 +51,7 @@ from tests.sim.partner_scenarios import (
 from tests.sim.partner_view_scenarios import PARTNER_VIEWS_SHAPE, partner_views
 from tests.sim.past_scenarios import COLLECTED_PAST_SHAPE, UNKEPT_SHAPE, collected_past, late_intent, overslept, unkept
 from tests.sim.redirect_scenarios import NARROW_REDIRECTS_SHAPE, REDIRECTS_SHAPE, redirects, without_controller
-from tests.sim.relay.scenarios import RELAY_SHAPE, relay_faults
+from tests.sim.relay.scenarios import BUSY_RELAY_SHAPE, RELAY_SHAPE, relay_faults
 from tests.sim.run import RECOVERY_S_MAX, Run, amid_random_trouble, random_trouble
 from tests.sim.shape import EAGER_BALANCE, EAGER_BALANCE_CONFIGS, SPILLING_BYTES, Shape, limits
 from tests.sim.stall_scenarios import STALLED_SHAPE, STALLS_SHAPE, stalled_wal, stalls
@@ -416,7 +417,8 @@ SCENARIOS = {
     "narrow_redirects": (NARROW_REDIRECTS_SHAPE, redirects),
     "without_controller": (REDIRECTS_SHAPE, without_controller),
     "relay_faults": (RELAY_SHAPE, relay_faults),
-    "suspended_table": (OVERTAKING_SHAPE, suspended_table),
+    "busy_relay": (BUSY_RELAY_SHAPE, random_trouble),
+    "suspended_table": (BUSY_SHAPE, suspended_table),
     "slow_leaders": (SLOW_LEADERS_SHAPE, slow_leaders),
     "expired_uploads": (EXPIRED_UPLOADS_SHAPE, expired_uploads),
     "failed_verifications": (TRANSACTIONS_SHAPE, failed_verifications),

@@ -28,6 +28,8 @@ SWITCHING_PRICES = {"raylog.price.writes.1000": "0.000002", "raylog.price.reads.
 """Prices at which an upload costs as much as 107 bytes between zones. Gateways then change their produce path often."""
 SKEW_MS_MAX = 1_000
 """The largest difference between two nodes' clocks, without ``clock_offsets_s``."""
+ALWAYS_BUSY_S = 0.01
+"""A ``busy_period_s`` so short that rounds keep their full length."""
 SECOND_TOPIC = "second-topic"
 PRODUCE_PATHS = ("bucket", "auto", "leader")
 EAGER_BALANCE = BalanceLimits(

@@ -82,6 +82,7 @@ HAPPENED = {
     "subscribers": {"incremental": 100, "full-fetch": 50, "quiet-append": 50, "tx-wrote": 3, "quiet-acl": 1, "move": 2},
     "overtaking_moves": {"move": 9, "delay": 9},
     "pipelined": {"move": 6, "failure": 6},
+    "busy_relay": {"table-waited": 3, "ring-read": 30, "wal-read": 3},
     "suspended_table": {"pause": 3},
     "slow_leaders": {"delay": 3},
     "expired_uploads": {"pause": 18, "delay": 6},

@@ -3,10 +3,11 @@
 Two rules set a round's length. See docs/internals/writes.md.
 
 - It grows in proportion to the process's average CPU load. Rounds lower that load, so a threshold would flap.
-- It is in proportion to the latency of the writes that it groups, so it never multiplies that of a fast disk.
+- It is bounded by the latency of the WAL's writes, so that it never multiplies that of a fast disk.
 """
 
 import asyncio
+from collections import deque
 from collections.abc import Callable
 from math import inf
 from typing import Final
@@ -25,9 +26,9 @@ _SHORT_CORES: Final = 0.5
 _SAMPLE_S: Final = 0.1
 _HALF_LIFE_S: Final = 0.5
 _FAST_WRITE_S: Final = 0.001
-"""The resolution of the event loop's timers. No round is short enough for writes that are faster."""
-_WRITES_PER_ROUND: Final = 4
-_WRITE_MEMORY_S: Final = 1.0
+_GAP_PER_LATENCY: Final = 10
+"""Writes of up to 1 ms, as on a local SSD, allow no rounds. Those of 2 ms, as on a file server, allow 10 ms."""
+_WRITE_SAMPLES: Final = 31
 
 
 class Pace:
@@ -37,20 +38,20 @@ class Pace:
         """``cpu_s`` returns the CPU time that the process has used."""
         self.clock = clock
         self.write_s = inf
-        """The duration of the fastest recent write, which excludes queueing. Infinite until one has been noted."""
+        """The median duration of the recent writes. Infinite until one has been noted."""
         self._gap_s_max = limits.length_ms_max / 1000
         self._cpu_s = cpu_s
-        self._sampled_s = self._write_period_s = clock.monotonic()
+        self._sampled_s = clock.monotonic()
         self._sampled_cpu_s = cpu_s()
         self._cores = 0.0
         self._wanted_gap_s = 0.0
-        self._period_write_s = inf
+        self._writes_s: deque[float] = deque(maxlen=_WRITE_SAMPLES)
 
     def gap_s(self) -> float:
         """Return the current length of a read round, which is 0 if work should not wait."""
-        if self.write_s < _FAST_WRITE_S:
+        if self.write_s <= _FAST_WRITE_S:
             return 0.0
-        return min(self.wanted_gap_s(), _WRITES_PER_ROUND * self.write_s)
+        return min(self.wanted_gap_s(), _GAP_PER_LATENCY * (self.write_s - _FAST_WRITE_S))
 
     def wanted_gap_s(self) -> float:
         """Return the length that the CPU load alone calls for."""
@@ -67,18 +68,19 @@ class Pace:
 
     def note_write(self, seconds: float) -> None:
         """Take the time that a WAL has needed to make a write durable."""
-        now_s = self.clock.monotonic()
-        if now_s - self._write_period_s >= _WRITE_MEMORY_S:
-            self.write_s, self._period_write_s, self._write_period_s = self._period_write_s, inf, now_s
-        self._period_write_s = min(self._period_write_s, seconds)
-        self.write_s = min(self.write_s, seconds)
+        self._writes_s.append(seconds)
+        self.write_s = sorted(self._writes_s)[len(self._writes_s) // 2]
 
 
 class Round:
     """Runs ``work`` on request, but at most once in ``share`` of a read round."""
 
-    def __init__(self, pace: Pace, work: Callable[[], None], share: float = 1.0) -> None:
-        self._pace = pace
+    def __init__(
+        self, pace: Pace, work: Callable[[], None], share: float = 1.0, *, gap_s: Callable[[], float] | None = None
+    ) -> None:
+        """``gap_s`` replaces the pace's method of that name."""
+        self._clock = pace.clock
+        self._gap_s = gap_s or pace.gap_s
         self._work = work
         self._share = share
         self._ran_s = -inf
@@ -88,13 +90,18 @@ class Round:
         """Run the work when the current round ends, or in the next event loop iteration if it already has."""
         if self._due is None:
             loop = asyncio.get_running_loop()
-            wait_s = self._ran_s + self._share * self._pace.gap_s() - self._pace.clock.monotonic()
+            wait_s = self._ran_s + self._share * self._gap_s() - self._clock.monotonic()
             self._due = loop.call_later(wait_s, self.run_now) if wait_s > 0 else loop.call_soon(self.run_now)
+
+    def hurry(self) -> None:
+        """Run the work in the next event loop iteration, even if the round has not ended."""
+        self.cancel()
+        self._due = asyncio.get_running_loop().call_soon(self.run_now)
 
     def run_now(self) -> None:
         """Run the work, which satisfies all requests so far and starts a new round."""
         self.cancel()
-        self._ran_s = self._pace.clock.monotonic()
+        self._ran_s = self._clock.monotonic()
         self._work()
 
     def cancel(self) -> None:

@@ -34,6 +34,11 @@ class RelayingProtocol(CompressingProtocol):
         self._confirmed_number = 0
         self._is_confirming = False
 
+    @property
+    def is_relaying(self) -> bool:
+        """Whether the peer accepts pointers."""
+        return self._relay_sender is not None and self._relay_sender.is_accepted
+
     def may_send_after(self, waited_s: float) -> bool:
         """Return whether frames may still leave after this long in the relay. If not, the connection is aborted."""
         return True

@@ -11,12 +11,11 @@ import os
 import threading
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
 from pathlib import Path
-from queue import SimpleQueue
-from typing import Any, Final, TypeVar
+from typing import Final
 
 from raylog.model.runtime import system
+from raylog.model.runtime.threads import Threads
 from raylog.protocol.gather import OpenFile
 from raylog.protocol.relay.files import RING_SUFFIX
 
@@ -26,48 +25,6 @@ _KEPT_BUFFER_BYTES: Final = 2 << 20
 _RINGS: Final = f"*{'[0-9a-f]' * 16}{RING_SUFFIX}"
 """Matches the random part of a name too, because other programs may share the folder."""
 
-_T = TypeVar("_T")
-
-
-class _Threads:
-    """A pool of daemon threads. Unlike an executor's, one that hangs does not keep the process from exiting."""
-
-    def __init__(self) -> None:
-        self._queue: SimpleQueue[tuple[Callable[[], Any], asyncio.Future[Any]] | None] = SimpleQueue()
-        self._threads = self._in_flight = 0
-
-    def __call__(self, work: Callable[..., _T], *arguments: object) -> asyncio.Future[_T]:
-        future = asyncio.get_running_loop().create_future()
-        self._in_flight += 1
-        if self._threads < min(self._in_flight, _THREADS_MAX):
-            self._threads += 1
-            threading.Thread(target=self._serve, name="relay", daemon=True).start()
-        self._queue.put((partial(work, *arguments), future))
-        return future
-
-    def close(self) -> None:
-        for _ in range(self._threads):
-            self._queue.put(None)
-
-    def _serve(self) -> None:
-        for work, future in iter(self._queue.get, None):
-            try:
-                outcome = work()
-            except Exception as error:  # noqa: BLE001 (the caller gets it)
-                outcome = error.with_traceback(None)  # which could leave a file for the event loop to close
-            with suppress(RuntimeError):  # the event loop is closed
-                future.get_loop().call_soon_threadsafe(self._finish, future, outcome)
-            del work, future, outcome
-
-    def _finish(self, future: asyncio.Future[Any], outcome: object) -> None:
-        self._in_flight -= 1
-        if future.cancelled():
-            return
-        if isinstance(outcome, Exception):
-            future.set_exception(outcome)
-        else:
-            future.set_result(outcome)
-
 
 class FolderFiles:
     """The folder is never created, because its absence means that the file system is not mounted."""
@@ -76,7 +33,7 @@ class FolderFiles:
 
     def __init__(self, folder: Path) -> None:
         self._folder = Path(os.path.normpath(folder))  # as when a file is opened, so that all calls agree on `..`
-        self._run = _Threads()
+        self._run = Threads("relay", _THREADS_MAX, keeps_tracebacks=False)  # a traceback could hold an open file
         self._local = threading.local()
         self._open: dict[tuple[str, int], OpenFile] = {}
         self._unused: dict[tuple[str, int], OpenFile] = {}

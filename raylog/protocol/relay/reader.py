@@ -1,5 +1,6 @@
 """Reads the bytes to which a pointer refers."""
 
+from bisect import bisect_right
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Final
@@ -16,12 +17,15 @@ OVERDUE_READS_MAX: Final = 16
 def reads_for(parts: Iterable[Span | Buffer], gap_bytes_max: int) -> list[Span]:
     """Return the reads that cover these spans. Neighbours share one."""
     reads: list[Span] = []
-    for span in sorted(part for part in parts if isinstance(part, Span)):
-        if reads and (offset := span.position - reads[-1].position) <= reads[-1].size_bytes + gap_bytes_max:
-            reads[-1] = Span(reads[-1].position, max(reads[-1].size_bytes, offset + span.size_bytes))
-        else:
-            reads.append(span)
-    return reads
+    start = end = -1
+    for position, size_bytes in sorted([part for part in parts if isinstance(part, Span)]):
+        if start < 0:
+            start = position
+        elif position > end + gap_bytes_max:
+            reads.append(Span(start, end - start))
+            start = position
+        end = max(end, position + size_bytes)
+    return reads if start < 0 else [*reads, Span(start, end - start)]
 
 
 class Reader:
@@ -44,16 +48,18 @@ class Reader:
         if not reads or self._calls.overdue >= OVERDUE_READS_MAX:
             on_failure()
             return
-        found: dict[int, bytes] = {}
+        found: dict[int, memoryview] = {}
+        starts = [span.position for span in reads]
 
         def content_of(part: Span | Buffer) -> Buffer:
             if not isinstance(part, Span):
                 return part
-            start = max(position for position in found if position <= part.position)
-            return memoryview(found[start])[part.position - start :][: part.size_bytes]
+            start = starts[bisect_right(starts, part.position) - 1]
+            offset = part.position - start
+            return found[start][offset : offset + part.size_bytes]
 
         def add(position: int, content: bytes) -> None:
-            found[position] = content
+            found[position] = memoryview(content)
             if len(found) == len(reads):
                 on_content(content if len(parts) == 1 else b"".join(map(content_of, parts)))
 

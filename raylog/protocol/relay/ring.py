@@ -44,6 +44,8 @@ class Ring:
     ) -> None:
         self.name: str | None = None
         """Set once the file exists."""
+        self.is_held = False
+        """Whether chunks wait for the end of a write round."""
         self._files = files
         self._clock = clock
         self._size_bytes = size_bytes
@@ -61,16 +63,24 @@ class Ring:
     def add(self, chunk: Waiting) -> None:
         """Write a chunk, together with the others of this event loop iteration."""
         self._waiting.append(chunk)
-        if not self._is_scheduled and len(self._in_flight) < WRITES_MAX:
+        if not self.is_held and not self._is_scheduled and len(self._in_flight) < WRITES_MAX:
             self._is_scheduled = True
             asyncio.get_running_loop().call_soon(self._start_writes)
+
+    def hold(self) -> None:
+        """Start no write until ``release``."""
+        self.is_held = True
+
+    def release(self) -> None:
+        self.is_held = False
+        self._start_writes()
 
     def _start_writes(self) -> None:
         self._is_scheduled = False
         oldest_s = self._clock.monotonic() - _QUEUED_S_MAX
         while self._waiting and (not self.is_available or self._waiting[0].queued_s < oldest_s):
             self._waiting.popleft().fall_back()
-        while self._waiting and self.name is not None and len(self._in_flight) < WRITES_MAX:
+        while self._waiting and not self.is_held and self.name is not None and len(self._in_flight) < WRITES_MAX:
             group = [self._waiting.popleft()]
             size_bytes = group[0].size_bytes
             while self._waiting and (size_bytes := size_bytes + self._waiting[0].size_bytes) <= self._write_bytes_max:

@@ -13,7 +13,7 @@ _MARGIN: Final = 1.5
 """The patience, as a multiple of the recent 99th percentile."""
 _SAMPLES: Final = 512
 _UPDATE_SAMPLES: Final = 32
-_DOUBLING_BYTES: Final = 1 << 20
+_DOUBLING_BYTES = 1 << 20  # not final, because a benchmark scales it
 """An operation of this size may take twice as long as a small one."""
 _REPORTED_OVERDUE: Final = 4
 

@@ -28,6 +28,7 @@ Commits:
 - While syncs are slow, commits run in a worker thread. An occasional commit still runs inline as a trial, because only
   there can disk latency be measured without including the wait for the GIL.
 - Large commits always run in a worker thread, so that the loop can receive the next, equally large, requests.
+- While the leader is short of CPU time, a commit waits for the end of its round (``commit_rounds``).
 
 Unflushed entries can be read back once they are synced, so the leader process need not keep them in memory. These reads
 are large and use a separate thread. A segment is not trimmed while it is being read.
@@ -58,8 +59,10 @@ from raylog.model.ids import LeaderId, LogEpoch, Lsn
 from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.clock import Clock
 from raylog.model.runtime.logs import RoleLogger, fields, role_logger
+from raylog.model.runtime.rounds import Pace
 from raylog.model.runtime.tasks import start_background
 from raylog.storage.disk_room import write_unless_full
+from raylog.storage.wals.commit_rounds import CommitRounds
 from raylog.storage.wals.wal import NO_BUCKETS, FlushPolicy
 from raylog.storage.wals.wal_access import TimedOffload
 from raylog.storage.wals.wal_disk import WalDisk, aside
@@ -148,6 +151,7 @@ class FileWal:
         self._on_durable: Callable[[Lsn], None] | None = None
         self._on_fatal: Callable[[Exception], None] | None = None
         self._on_written: Callable[[str, int, list[Buffer]], None] | None = None
+        self._rounds: CommitRounds | None = None
         self._tasks: tuple[()] | tuple[asyncio.Task[None], asyncio.Task[None]] = ()
         self._queue: deque[WalEntry] = deque()
         self._queued_bytes = 0
@@ -344,6 +348,11 @@ class FileWal:
         self._on_written = on_written
         return self._disk.folder
 
+    def follow(self, pace: Pace) -> None:
+        """Commit in this pace's rounds from now on, and report the disk's latency to it."""
+        self._rounds = CommitRounds(pace, self._work.set)
+        pace.note_write(self.commit_seconds)  # large commits on a local disk do not show its latency
+
     def _has_room_for_segment(self, size_bytes: int) -> bool:
         """Return whether the disk has space for a new WAL file of this size. If the bucket is on the same disk, enough
         must remain to flush the WAL's content to it."""
@@ -356,7 +365,7 @@ class FileWal:
         if not self._failed:
             self._queue.append(entry)
             self._queued_bytes += entry_bytes(entry)
-            if not self._is_bypassed:
+            if not self._is_bypassed and not (self._rounds is not None and self._rounds.holds(self._queued_bytes)):
                 self._work.set()
 
     def has_room(self, size_bytes: int, *, beyond_bytes: int = 0) -> bool:
@@ -495,6 +504,10 @@ class FileWal:
             if self._dropped_lsn > self._synced_lsn:
                 self._skip_flushed(self._flushed_lsn)
                 self._trim_flushed()
+            if self._must_wait_for_round():
+                self._work.clear()
+                await self._work.wait()
+                continue
             last_lsn = self._place_group() if self._queue and not self._is_bypassed else None
             if last_lsn is None:
                 if self._closing and not (self._queue and self._expects_free_segment()):
@@ -509,6 +522,14 @@ class FileWal:
             await self._commit(last_lsn)
             # Yield to the event loop once, so that requests waiting in sockets join the next group.
             await self._clock.sleep(0)
+
+    def _must_wait_for_round(self) -> bool:
+        if self._rounds is None:
+            return False
+        if not self._queue or self._is_bypassed or self._closing:
+            self._rounds.cancel()
+            return False
+        return self._rounds.must_wait(self._queued_bytes)
 
     async def _switch_bypass(self) -> None:
         assert self._cuts is not None
@@ -544,20 +565,30 @@ class FileWal:
         writes = self._segments.take_writes()
         await self._prepare_for_gaps(self._cuts)
         started = self._clock.monotonic()
+        if self._rounds is not None:
+            self._rounds.begin(started)
         if self._disk.is_remote:
             if not await self._commit_remotely(writes, last_lsn):
                 return
+            self._report_latency(started)
         elif self._is_inline(started, sum([write.size_bytes for write in writes])):
             self._write_and_check_fence(writes)
             self._record_commit_time(started, self._clock.monotonic())
+            self._report_latency(started)
         else:
             await self._offload(partial(self._write_and_check_fence, writes))
+            if not self._limits.inline_commit_ms_max:  # otherwise inline commits measure it, without the GIL
+                self._report_latency(started)
         if self._on_written is not None:
             for write in writes:
                 self._on_written(write.segment.name, write.position, write.buffers)
         self._set_synced(last_lsn)
         self._trim_flushed()
         self._acknowledge(last_lsn)
+
+    def _report_latency(self, started_s: float) -> None:
+        if self._rounds is not None:
+            self._rounds.pace.note_write(self._clock.monotonic() - started_s)
 
     async def _commit_remotely(self, writes: list[Write], last_lsn: Lsn) -> bool:
         """Commit to a file server, retrying while it is full. Return False if the WAL has stopped meanwhile."""

@@ -20,13 +20,13 @@ import asyncio
 import errno
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Protocol, TypeVar
 
 from raylog.model.ids import LogEpoch
 from raylog.model.runtime.clock import Clock
 from raylog.model.runtime.logs import RoleLogger, fields
+from raylog.model.runtime.threads import Threads
 from raylog.storage.disk_room import NO_SPACE, write_unless_full
 from raylog.storage.wals.wal_disk import SegmentFile, WalDisk
 from raylog.storage.wals.wal_format import HEADER_ALIGNMENT_BYTES
@@ -58,13 +58,18 @@ class ThreadOffload:
     file and a read to run concurrently, so a commit never waits for a thread."""
 
     def __init__(self, name: str) -> None:
-        self._executor = ThreadPoolExecutor(max_workers=3, thread_name_prefix=name)
+        self._threads = Threads(name, 3)
+        self._is_closed = False
 
     def __call__(self, work: Callable[[], _T], /) -> Awaitable[_T]:
-        return asyncio.get_running_loop().run_in_executor(self._executor, work)
+        if self._is_closed:
+            raise RuntimeError("The WAL is closed.")
+        return self._threads(work)
 
     def close(self) -> None:
-        self._executor.shutdown(wait=True)
+        self._is_closed = True
+        self._threads.close()
+        self._threads.join()
 
 
 class SegmentPool:

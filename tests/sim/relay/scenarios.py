@@ -14,6 +14,7 @@ from kio.schema.errors import ErrorCode
 
 from raylog.gateway.presence import STUCK_S
 from raylog.model.limits.relay import RelayLimits
+from raylog.model.limits.rounds import RoundLimits
 from tests.sim import kafka
 from tests.sim.kafka import Connection, Gone, Part
 from tests.sim.loop import Process
@@ -21,7 +22,7 @@ from tests.sim.relay.file_system import FileFault
 from tests.sim.relay.unscripted import connect
 from tests.sim.request_faults import Fault
 from tests.sim.run import Run
-from tests.sim.shape import Shape, limits
+from tests.sim.shape import ALWAYS_BUSY_S, Shape, limits
 
 _LIMITS = limits(checkpoint_slots=40, trim_grace_s=60.0, garbage_interval_s=60.0)
 RELAY_SHAPE = Shape(
@@ -38,6 +39,20 @@ RELAY_SHAPE = Shape(
         relay=RelayLimits(ring_bytes=128 << 10, read_ahead_bytes_max=16 << 10),
     ),
 )
+BUSY_RELAY_SHAPE = replace(
+    RELAY_SHAPE,
+    leaders_per_class=2,
+    is_wal_remote=True,
+    has_chorus=True,
+    has_streaming_producers=True,
+    busy_period_s=ALWAYS_BUSY_S,
+    limits=replace(
+        RELAY_SHAPE.limits,
+        relay=RelayLimits(ring_bytes=64 << 10, chunk_bytes_min=180),
+        rounds=RoundLimits(length_ms_max=60.0),
+    ),
+)
+"""Tables, ring writes and commits wait for rounds throughout."""
 _PART = Part("relayed", 0)
 _LARGE_BYTES = 12_000
 _LATE_READ_S = 0.18

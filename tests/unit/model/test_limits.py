@@ -34,6 +34,12 @@ def test_a_value_that_is_not_a_positive_integer_is_refused(value: object) -> Non
         Limits.from_mapping({"gateway.connections_max": value})
 
 
+def test_the_length_of_rounds_may_be_zero_but_not_negative() -> None:
+    assert Limits.from_mapping({"rounds.length_ms_max": 0}).rounds.length_ms_max == 0
+    with pytest.raises(InvalidError, match="must be a number of at least 0"):
+        Limits.from_mapping({"rounds.length_ms_max": -1})
+
+
 def test_limits_can_be_passed_to_other_processes() -> None:
     limits = Limits.from_mapping({"log.trim_grace_s": 1.5})
     assert pickle.loads(pickle.dumps(limits)) == limits

@@ -1,17 +1,20 @@
 """When a table of batches leaves, and what becomes of its rows after a failure."""
 
+import asyncio
 from unittest.mock import Mock
 
 import pytest
 
-from raylog.gateway.leaders import produce_channel
 from raylog.gateway.leaders.budget import Budget
 from raylog.gateway.leaders.produce_channel import Flight, ProduceChannel
+from raylog.gateway.leaders.write_rounds import WriteRounds
 from raylog.model.errors import RetryError, StaleRouteError, UnansweredError
 from raylog.protocol.internal.connection import Origin, encode_ping
 from raylog.protocol.internal.writes import ResultTable, Row, decode_batches, is_batch_table
 from raylog.protocol.produce_results import BatchResult
+from raylog.protocol.relay.ring import Ring
 from tests.harness.clocks import everybody_runs
+from tests.harness.paces import FixedPace
 
 
 class Sent(Flight):
@@ -24,14 +27,29 @@ class Sent(Flight):
         self.outcome = self.outcome or type(outcome)
 
 
+class Relaying(ProduceChannel):
+    is_relaying = True
+
+
 class Wire:
-    def __init__(self):
+    def __init__(self, rounds=None, is_relaying=False):
         self.now_s, self.written, self.budget = 0.0, bytearray(), Budget(1 << 30)
         clock = Mock(monotonic=lambda: self.now_s)
-        self.channel = ProduceChannel(Mock(), self.budget, clock, origin=Origin(b"", 1), on_lost=Mock(), memory=None)
-        self.channel.connection_made(
-            Mock(get_extra_info=lambda _: None, writelines=lambda parts: self.written.extend(b"".join(parts)))
+        self.pace, self.ring = FixedPace(7200, clock), Ring(Mock(), clock, Mock(), size_bytes=1, write_bytes_max=1)
+        self.rounds, self.has_written = rounds or WriteRounds(self.pace, self.ring), asyncio.Event()
+        self.channel = (Relaying if is_relaying else ProduceChannel)(
+            Mock(), self.budget, clock, origin=Origin(b"", 1), on_lost=Mock(), memory=None, rounds=self.rounds
         )
+        self.channel.connection_made(Mock(get_extra_info=lambda _: None, writelines=self._write))
+
+    def _write(self, parts):
+        self.written.extend(b"".join(parts))
+        self.has_written.set()
+
+    async def tables_when_written(self):
+        self.has_written.clear()
+        await self.has_written.wait()
+        return await self.tables()
 
     def add(self, chain, size_bytes=100, has_records=True):
         fields = {"version": 9, "timeout_ms": 1000, "transactional_id": None, "starts_request": True}
@@ -55,10 +73,10 @@ class Wire:
 
 
 @pytest.fixture
-async def wire(monkeypatch):
-    """A channel on which a row of chain 1 has just left. A lingering table's time never ends by itself."""
-    monkeypatch.setattr(produce_channel, "TABLE_GAP_S", 3600.0)
+async def wire():
+    """A channel on which a row of chain 1 has just left, in a round that never ends by itself."""
     wire = Wire()
+    wire.rounds.join(Mock(), is_relayed=False)
     wire.first = wire.add(1)
     assert await wire.tables() == [[1]]
     yield wire
@@ -66,10 +84,14 @@ async def wire(monkeypatch):
     assert wire.budget.taken_bytes == 0
 
 
-@pytest.mark.parametrize("reason", ["same client", "nothing in flight", "a pause", "large", "reference"])
-async def test_a_row_leaves_immediately_unless_small_ones_of_several_clients_are_frequent(wire, reason):
+@pytest.mark.parametrize(
+    "reason", ["same client", "nothing in flight", "a pause", "spare CPU time", "large", "reference"]
+)
+async def test_a_row_leaves_immediately_unless_a_busy_gateway_has_several_clients(wire, reason):
     if reason == "nothing in flight":
         wire.respond(0)
+    if reason == "spare CPU time":
+        wire.pace.length_s = 0
     wire.now_s += 3600 * (reason == "a pause")
     wire.add(chain := 1 if reason == "same client" else 2, 16_000 if reason == "large" else 100, reason != "reference")
     assert await wire.tables() == [[chain]]
@@ -85,7 +107,7 @@ async def test_a_row_leaves_immediately_unless_small_ones_of_several_clients_are
         pytest.param(lambda wire: wire.channel.send(encode_ping).cancel(), [[2, 3], None], id="another frame"),
     ],
 )
-async def test_clients_share_a_lingering_table_until(wire, end, tables):
+async def test_clients_share_a_waiting_table_until(wire, end, tables):
     for chain in (2, 3):
         wire.add(chain)
         assert await wire.tables() == []
@@ -94,10 +116,10 @@ async def test_clients_share_a_lingering_table_until(wire, end, tables):
 
 
 async def test_only_a_row_that_has_left_may_have_been_written(wire):
-    lingering = wire.add(2)
+    waiting = wire.add(2)
     wire.channel.connection_lost(None)
     assert await wire.tables() == []
-    assert (wire.first.outcome, lingering.outcome) == (UnansweredError, StaleRouteError)
+    assert (wire.first.outcome, waiting.outcome) == (UnansweredError, StaleRouteError)
 
 
 async def test_each_row_has_its_own_result_and_timeout(wire):
@@ -124,3 +146,21 @@ async def test_a_second_result_for_a_row_is_ignored(wire):
     wire.respond(0)
     await everybody_runs()
     assert wire.first.outcome is BatchResult
+
+
+async def test_a_waiting_table_leaves_when_its_round_ends(wire):
+    wire.pace.length_s = 0.002
+    wire.add(3)
+    assert await wire.tables_when_written() == [[3]]
+
+
+@pytest.mark.parametrize("count", [3, 5])
+async def test_the_relayed_tables_of_all_leaders_share_a_round_until_it_is_large(wire, count):
+    others = [Wire(wire.rounds, is_relaying=True) for _ in range(count)]
+    for other in others:
+        other.add(1)
+        assert await other.tables() == [[1]]
+    for other in others:
+        other.add(2, 55_000)
+    assert [await other.tables() for other in others] == [[] if count == 3 else [[2]]] * count
+    assert wire.ring.is_held == (count == 3)

@@ -18,6 +18,7 @@ from raylog.protocol.relay.ring import WRITES_MAX
 from raylog.protocol.transport.frame_compression import is_compressed
 from raylog.protocol.transport.frame_references import Span
 from tests.harness.clocks import LoopClock, in_virtual_time
+from tests.harness.paces import FixedPace
 from tests.unit.protocol.test_framing import Recorder, Wire, framed
 
 LIMITS = RelayLimits(ring_bytes=1 << 20, write_bytes_max=100_000, read_ahead_bytes_max=50_000)
@@ -93,9 +94,10 @@ class Socket(Wire):
 
 
 class End(Recorder, RelayingProtocol):
-    def __init__(self, files):
+    def __init__(self, files, limits):
         super().__init__(max_frame_bytes=1 << 30)
-        self.relay, self.socket = Relay(files, "test", LIMITS, LoopClock(), Mock()), Socket(self)
+        self.pace = FixedPace(0, LoopClock())
+        self.relay, self.socket = Relay(files, "test", limits, LoopClock(), Mock(), self.pace), Socket(self)
         self.accept_compressed()
         self.start_compressing()
 
@@ -115,9 +117,9 @@ class End(Recorder, RelayingProtocol):
 
 
 @asynccontextmanager
-async def connected(*, leader_has_relay=True, may_offer=True):
+async def connected(*, leader_has_relay=True, may_offer=True, limits=LIMITS):
     files = Files()
-    gateway, leader = End(files), End(files)
+    gateway, leader = End(files, limits), End(files, limits)
     gateway.socket.peer, leader.socket.peer = leader.socket, gateway.socket
     tasks = [asyncio.create_task(end.relay.run(Path("wal"))) for end in (gateway, leader)]
     if not leader_has_relay:
@@ -319,3 +321,58 @@ async def test_the_wire_format_is_stable():
     found = gateway.socket.sent, leader.socket.sent.removesuffix(BATCH), ring[:16] + ring[10_004:10_020]
     golden = Path(__file__).with_name("wire_format.hex")
     assert [one.hex() for one in found] == golden.read_text().split()
+
+
+@pytest.mark.parametrize(("size_bytes", "is_held", "writes"), [(1500, True, 1), (1500, False, 0), (900, True, 0)])
+@in_virtual_time
+async def test_the_chunks_of_a_round_share_a_write_and_may_be_small(size_bytes, is_held, writes):
+    async with connected() as (gateway, leader, files):
+        if is_held:
+            gateway.relay.ring.hold()
+        for _ in range(3):
+            gateway.write([framed(bytes(size_bytes))])
+            await asyncio.sleep(0.001)
+        assert "write" not in files.calls
+        gateway.relay.ring.release()
+        await asyncio.sleep(2)
+        assert leader.frames == [bytes(size_bytes)] * 3 and files.calls.count("write") == writes
+        assert gateway.relay.sent_bytes[Way.RING] == leader.relay.received_bytes[Way.RING]
+
+
+@pytest.mark.parametrize(
+    ("batch_bytes", "count", "step", "gap_s", "way", "reads"),
+    [
+        pytest.param(1024, 15, 3, 0, Way.WAL, 1, id="a third of small batches"),
+        pytest.param(16 << 10, 8, 3, 0, Way.WAL, 1, id="a third of Java's batches"),
+        pytest.param(64 << 10, 4, 3, 0, Way.WAL, 4, id="a third of large batches"),
+        pytest.param(1024, 15, 40, 0, Way.RING, 1, id="mostly gaps"),
+        pytest.param(4096, 6, 20, 0, Way.RING, 1, id="a read for each small batch"),
+        pytest.param(600, 15, 1, 0, Way.RING, 1, id="too many headers"),
+        pytest.param(1024, 2, 3, 0.01, Way.WAL, 1, id="a small response in a round"),
+        pytest.param(1024, 2, 3, 0, None, 0, id="a small response without rounds"),
+    ],
+)
+@in_virtual_time
+async def test_scattered_batches_are_read_from_the_wal_if_that_is_cheaper(batch_bytes, count, step, gap_s, way, reads):
+    rng = Random(0)
+    written = [rng.randbytes(size) for _ in range(count * step) for size in (48, batch_bytes)]
+    async with connected(limits=RelayLimits(ring_bytes=16 << 20)) as (gateway, leader, files):
+        leader.pace.length_s = gap_s
+        files.content["wal/1"] = bytes(7) + b"".join(written)
+        leader.relay.wal.add("1", 7, written)
+        header = bytes(100 if batch_bytes < 1024 else 60)
+        parts = [part for batch in reversed(written[1 :: 2 * step]) for part in (header[:20], header[20:], batch)]
+        leader.write([framed(body := b"".join([*parts, b"end"]))[:4], *parts, b"end"])
+        await asyncio.sleep(1)
+        assert gateway.frames == [body] and files.calls.count("read") == reads
+        assert list(gateway.relay.received_bytes) == ([] if way is None else [way])
+
+
+@in_virtual_time
+async def test_batches_from_two_segments_use_the_ring():
+    async with connected() as (gateway, leader, _):
+        leader.relay.wal.add("1", 7, [BATCH])
+        leader.relay.wal.add("2", 7, [other := bytes(9000)])
+        leader.write([framed(BATCH + other)[:4], BATCH, other])
+        await asyncio.sleep(1)
+        assert gateway.frames == [BATCH + other] and list(gateway.relay.received_bytes) == [Way.RING]
