@@ -106,8 +106,9 @@ class ProduceChannel(LeaderChannel):
         gains_by_waiting = is_relayed or table.size_bytes < _WAITING_BYTES_MAX
         if table.count == 1:
             self._begun_s = now_s
-            if gains_by_waiting and has_records and self._flights and row.chain != self._row_chain:
-                self._is_in_round = self._rounds.join(self._end_round, is_relayed=is_relayed)
+            if gains_by_waiting and has_records:
+                may_wait = bool(self._flights) and row.chain != self._row_chain
+                self._is_in_round = self._rounds.join(self._end_round, may_wait=may_wait, is_relayed=is_relayed)
             if not self._is_in_round:
                 self._loop.call_soon(self._send_unless_in_round)
         elif not gains_by_waiting:

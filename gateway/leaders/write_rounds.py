@@ -16,13 +16,13 @@ class WriteRounds:
         self._senders: dict[Callable[[], None], None] = {}
         self._size_bytes = 0
 
-    def join(self, send: Callable[[], None], *, is_relayed: bool) -> bool:
-        """Call ``send`` when the round ends. Return False instead if the gateway has CPU time to spare."""
-        if not self._pace.wanted_gap_s():
+    def join(self, send: Callable[[], None], *, may_wait: bool, is_relayed: bool) -> bool:
+        """Call ``send`` when the round ends. Return False instead if that would be a needless or forbidden wait."""
+        if not self._pace.wanted_gap_s() or (not may_wait and (self._senders or self._round.left_s())):
             return False
         self._senders[send] = None
         self._round.request()
-        if is_relayed and self._ring is not None:
+        if may_wait and is_relayed and self._ring is not None:
             self._ring.hold()
         return True
 

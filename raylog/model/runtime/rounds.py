@@ -86,11 +86,15 @@ class Round:
         self._ran_s = -inf
         self._due: asyncio.Handle | None = None
 
+    def left_s(self) -> float:
+        """Return the time until the current round ends, or 0 if it has."""
+        return max(0.0, self._ran_s + self._share * self._gap_s() - self._clock.monotonic())
+
     def request(self) -> None:
         """Run the work when the current round ends, or in the next event loop iteration if it already has."""
         if self._due is None:
             loop = asyncio.get_running_loop()
-            wait_s = self._ran_s + self._share * self._gap_s() - self._clock.monotonic()
+            wait_s = self.left_s()
             self._due = loop.call_later(wait_s, self.run_now) if wait_s > 0 else loop.call_soon(self.run_now)
 
     def hurry(self) -> None:

@@ -76,7 +76,6 @@ class Wire:
 async def wire():
     """A channel on which a row of chain 1 has just left, in a round that never ends by itself."""
     wire = Wire()
-    wire.rounds.join(Mock(), is_relayed=False)
     wire.first = wire.add(1)
     assert await wire.tables() == [[1]]
     yield wire
