@@ -49,9 +49,12 @@ class Pace:
 
     def gap_s(self) -> float:
         """Return the current length of a read round, which is 0 if work should not wait."""
-        if self.write_s <= _FAST_WRITE_S:
-            return 0.0
-        return min(self.wanted_gap_s(), _GAP_PER_LATENCY * (self.write_s - _FAST_WRITE_S))
+        allowed_s = self.allowed_gap_s()
+        return min(self.wanted_gap_s(), allowed_s) if allowed_s else 0.0
+
+    def allowed_gap_s(self) -> float:
+        """Return the longest read round that the latency of writes allows."""
+        return max(0.0, _GAP_PER_LATENCY * (self.write_s - _FAST_WRITE_S))
 
     def wanted_gap_s(self) -> float:
         """Return the length that the CPU load alone calls for."""
