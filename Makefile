@@ -267,7 +267,8 @@ image: ## Build the image, and check that it loads its compiled modules; IMAGE=.
 
 BENCHMARKS := kafka failover node-loss hangs idle-connections s3 produce-cost traffic cpu moves links promotions \
   return aged branch scale members planner client-settings model-stream registry floods quiet-partitions many-nodes \
-  elasticity policies clients-follow scale-out lab-accuracy tables upserts wal-classes fleet recommended quotas
+  elasticity policies clients-follow scale-out lab-accuracy tables upserts wal-classes fleet recommended quotas \
+  busy-nodes
 
 # A benchmark is the module of its name in bench/, except for these.
 BENCH_       := bench

@@ -10,7 +10,7 @@ from typing import Final
 
 from bench.fleet.meter import Cores, Figures, Meter, latencies, share_of_target
 from bench.fleet.servers import Raylog, Server
-from bench.fleet.wire import FETCH_WAIT_S, Connection, Topic
+from bench.fleet.wire import COMMIT_INTERVAL_S, FETCH_WAIT_S, HEARTBEAT_INTERVAL_S, Connection, Topic
 
 Request = Callable[[Connection], Awaitable[None]]
 
@@ -30,8 +30,6 @@ PRODUCERS_PER_TOPIC: Final = 20
 GROUPS_PER_TOPIC: Final = 2
 _LIGHT_INTERVAL_S: Final = 8.0
 """The mean time between a producer's batches at light load."""
-_HEARTBEAT_INTERVAL_S: Final = 3.0
-COMMIT_INTERVAL_S: Final = 5.0
 _HANDSHAKES_MAX: Final = 200
 _WARM_UP_CLIENTS: Final = 100
 _SETTLE_S: Final = 1.2
@@ -230,12 +228,12 @@ class Fleet:
         self._settled_at = time.monotonic() + _SETTLE_S
 
     async def _consume(self, consumer: Connection) -> None:
-        offsets = list(consumer.topic.ends)
+        offsets = dict(enumerate(consumer.topic.ends))
         await asyncio.sleep(self._rng.random() * FETCH_WAIT_S)
         while True:
             batches = await consumer.fetch(offsets)
             self._fetches += 1
-            self._fetched_batches += batches
+            self._fetched_batches += len(batches)
 
     async def _all_fetched(self) -> None:
         while (missing := GROUPS_PER_TOPIC * self._sent - self._fetched_batches) > 0:  # noqa: ASYNC110
@@ -243,7 +241,7 @@ class Fleet:
         assert not missing, f"The consumers received {-missing} batches too many."
 
     def _heartbeats(self) -> AbstractAsyncContextManager[None]:
-        return self._periodic(Connection.heartbeat, _HEARTBEAT_INTERVAL_S)
+        return self._periodic(Connection.heartbeat, HEARTBEAT_INTERVAL_S)
 
     def _commits(self) -> AbstractAsyncContextManager[None]:
         return self._periodic(Connection.commit, COMMIT_INTERVAL_S)

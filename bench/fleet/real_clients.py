@@ -13,9 +13,9 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import OffsetSpec
 
 from bench.clients import Deliveries
-from bench.fleet.load import COMMIT_INTERVAL_S, GROUPS_PER_TOPIC, Fleet
+from bench.fleet.load import GROUPS_PER_TOPIC, Fleet
 from bench.fleet.meter import Figures, Meter, latencies
-from bench.fleet.wire import PARTITIONS, Topic
+from bench.fleet.wire import COMMIT_INTERVAL_S, PARTITIONS, Topic
 
 REAL: Final = "a batch of real clients"
 

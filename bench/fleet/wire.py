@@ -10,7 +10,7 @@ import hmac
 import os
 import ssl
 import time
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Mapping, Sequence
 from functools import cache
 from random import Random
@@ -24,6 +24,8 @@ _RECORD_BYTES: Final = 200
 _RECORD_COUNTS: Final = (1, 1, 2, 2, 4, 4, 5, 18)
 """The numbers of records in a batch, which give 0.26 to 3.7 KiB, and 1 KiB on average."""
 FETCH_WAIT_S: Final = 0.5
+HEARTBEAT_INTERVAL_S: Final = 3.0
+COMMIT_INTERVAL_S: Final = 5.0
 _SESSION_MS: Final = 1_800_000
 """Members stay in their groups without heartbeats while other servers are measured."""
 
@@ -48,24 +50,23 @@ _BACKOFF_S: Final = 0.5
 _FETCH_LIMITS: Final = pack(">xiiibii", int(FETCH_WAIT_S * 1000), 1, 50 << 20, 1, 0, -1)
 """librdkafka's defaults: at least one byte, at most 50 MiB, read_committed and no session."""
 _FETCH_POSITION: Final = Struct(">iiqiqix")
-_FIRST_FETCHED_PARTITION: Final = 29
-"""The position of the first partition in a Fetch response."""
+_FETCHED_PARTITION_COUNT: Final = 28
+"""The position of the number of partitions in a Fetch response."""
 _FETCHED_PARTITION: Final = Struct(">ih29x")
 """The index and error code, and the other fields before the records."""
 _BATCH_START: Final = Struct(">qi11xi")
 """The base offset, the length and the last offset delta."""
 _PRODUCED_PARTITION: Final = Struct(">ihq19x")
 """The index, error code and base offset."""
-_COMMITTED: Final = Struct(">" + "4xhx" * PARTITIONS + "2x")
-"""The error codes at the end of an OffsetCommit response."""
+_COMMITTED_PARTITION: Final = Struct(">4xhx")
+"""The error code."""
 
 
 class Topic:
-    def __init__(self, name: str, topic_id: bytes) -> None:
+    def __init__(self, name: str, topic_id: bytes, partitions: int = PARTITIONS) -> None:
         self.name, self.topic_id = name, topic_id
-        self.ends = [0] * PARTITIONS
+        self.ends = [0] * partitions
         """The offset after each partition's last acknowledged record."""
-        self.client_id = _string(f"app-{name}")
         self.produce_start = pack(">xxhi", -1, 30_000) + b"\2" + _compact(name)
 
 
@@ -74,23 +75,25 @@ class Connection(asyncio.Protocol):
 
     _transport: asyncio.Transport
 
-    def __init__(self, topic: Topic, rng: Random) -> None:
+    def __init__(self, topic: Topic, rng: Random, client_id: str = "") -> None:
         self.topic, self._rng = topic, rng
+        self._client_id = _string(client_id or f"app-{topic.name}")
         self._loop = asyncio.get_running_loop()
         self._waiting: deque[asyncio.Future[bytes]] = deque()
         self._received = b""
         self._correlation_id = 0
-        self._producer_id, self._sequence = -1, 0
+        self._producer_id, self._sequences = -1, Counter[int]()
         self._group, self._member, self._generation = "", "", -1
 
     async def open(self, port: int, tls: ssl.SSLContext, settings: Mapping[str, str]) -> Self:
-        """Connect, authenticate with the credentials in librdkafka's ``settings``, and request metadata."""
+        """Connect, authenticate if librdkafka's ``settings`` have credentials, and request metadata."""
         self._transport, _ = await self._loop.create_connection(lambda: self, "127.0.0.1", port, ssl=tls)
         await self._call(_API_VERSIONS, b"\0" + _compact("librdkafka") + _compact("2.16.0") + b"\0")
-        await self._call(_SASL_HANDSHAKE, _string("SCRAM-SHA-256"))
-        first = f"n={settings['sasl.username']},r={os.urandom(12).hex()}"
-        challenge = await self._authenticate(f"n,,{first}")
-        await self._authenticate(_scram_proof(settings["sasl.password"], first, challenge))
+        if "sasl.username" in settings:
+            await self._call(_SASL_HANDSHAKE, _string("SCRAM-SHA-256"))
+            first = f"n={settings['sasl.username']},r={os.urandom(12).hex()}"
+            challenge = await self._authenticate(f"n,,{first}")
+            await self._authenticate(_scram_proof(settings["sasl.password"], first, challenge))
         await self._call(_METADATA, b"\0\2" + bytes(16) + _compact(self.topic.name) + bytes(4))
         return self
 
@@ -100,7 +103,7 @@ class Connection(asyncio.Protocol):
     async def produce(self) -> None:
         """Send one batch without idempotence, as librdkafka does."""
         count = self._rng.choice(_RECORD_COUNTS)
-        await self._produce([self._rng.randrange(PARTITIONS)], _batch(count), count)
+        await self._produce({self._rng.randrange(len(self.topic.ends)): _batch(count)}, count)
 
     async def become_idempotent(self) -> None:
         while True:
@@ -112,18 +115,22 @@ class Connection(asyncio.Protocol):
 
     async def produce_wide(self) -> None:
         """Send an idempotent batch to every partition, as a busy Java producer does."""
-        count = self._rng.choice(_RECORD_COUNTS)
-        batch = _batch(count, self._producer_id, self._sequence)
-        self._sequence += count
-        await self._produce(range(PARTITIONS), batch, count)
+        await self.produce_idempotently(range(len(self.topic.ends)), self._rng.choice(_RECORD_COUNTS))
 
-    async def fetch(self, offsets: list[int]) -> int:
-        """Fetch all partitions, advance their ``offsets``, and return the number of batches."""
-        positions = [_FETCH_POSITION.pack(index, -1, at, -1, -1, 1 << 20) for index, at in enumerate(offsets)]
+    async def produce_idempotently(self, partitions: Sequence[int], count: int) -> list[tuple[int, int]]:
+        """Send a batch of ``count`` records to each partition, and return the batches' partitions and offsets."""
+        batches = {index: _batch(count, self._producer_id, self._sequences[index]) for index in partitions}
+        self._sequences.update(dict.fromkeys(partitions, count))
+        return await self._produce(batches, count)
+
+    async def fetch(self, offsets: dict[int, int]) -> list[tuple[int, int]]:
+        """Fetch some partitions, advance their ``offsets``, and return the partition and offset of each batch."""
+        positions = [_FETCH_POSITION.pack(index, -1, at, -1, -1, 1 << 20) for index, at in offsets.items()]
         request = _FETCH_LIMITS + b"\2" + self.topic.topic_id + _array(positions) + b"\0\1\1\0"
         response = await self._call(_FETCH, request)
         _check("Fetch", *unpack_from(">5xh", response))
-        at, batches = _FIRST_FETCHED_PARTITION, 0
+        _, at = _take_uvarint(response, _FETCHED_PARTITION_COUNT)
+        batches = []
         for _ in offsets:
             index, code = _FETCHED_PARTITION.unpack_from(response, at)
             _check("Fetch", code)
@@ -132,7 +139,8 @@ class Connection(asyncio.Protocol):
             while at < end:
                 offset, length, last = _BATCH_START.unpack_from(response, at)
                 assert offset == offsets[index], f"Fetch returned offset {offset} instead of {offsets[index]}."
-                offsets[index], at, batches = offset + last + 1, at + 12 + length, batches + 1
+                offsets[index], at = offset + last + 1, at + 12 + length
+                batches.append((index, offset))
             at = end + 1
         return batches
 
@@ -154,7 +162,8 @@ class Connection(asyncio.Protocol):
             elif code != _MEMBER_ID_REQUIRED:
                 break
         _check("JoinGroup", code)
-        assignment = topics + pack(f">{PARTITIONS + 2}i", PARTITIONS, *range(PARTITIONS), -1)
+        partitions = len(self.topic.ends)
+        assignment = topics + pack(f">{partitions + 2}i", partitions, *range(partitions), -1)
         request = self._identity() + pack(">i", 1) + _string(self._member) + _bytes(assignment)
         _check("SyncGroup", *unpack_from(">4xh", await self._call(_SYNC_GROUP, request)))
 
@@ -163,10 +172,14 @@ class Connection(asyncio.Protocol):
 
     async def commit(self) -> None:
         """Commit a new offset for every partition."""
+        await self.commit_offsets(dict.fromkeys(range(len(self.topic.ends)), self._correlation_id))
+
+    async def commit_offsets(self, offsets: Mapping[int, int]) -> None:
         start = b"\0" + _compact(self._group) + pack(">i", self._generation) + _compact(self._member) + b"\0\2"
-        offsets = [pack(">iqi", index, self._correlation_id, -1) + b"\1\0" for index in range(PARTITIONS)]
-        response = await self._call(_OFFSET_COMMIT, start + _compact(self.topic.name) + _array(offsets) + b"\0\0")
-        _check("OffsetCommit", max(_COMMITTED.unpack(response[-_COMMITTED.size :]), key=abs))
+        parts = [pack(">iqi", index, offset, -1) + b"\1\0" for index, offset in offsets.items()]
+        response = await self._call(_OFFSET_COMMIT, start + _compact(self.topic.name) + _array(parts) + b"\0\0")
+        for (code,) in _COMMITTED_PARTITION.iter_unpack(response[-2 - len(parts) * _COMMITTED_PARTITION.size : -2]):
+            _check("OffsetCommit", code)
 
     def data_received(self, data: bytes) -> None:
         data = self._received + data
@@ -186,7 +199,7 @@ class Connection(asyncio.Protocol):
         if self._transport.is_closing():
             raise ConnectionError("The server closed a connection.")
         self._correlation_id += 1
-        rest = self.topic.client_id + body
+        rest = self._client_id + body
         self._transport.write(pack(">ihhi", 8 + len(rest), *api, self._correlation_id) + rest)
         self._waiting.append(self._loop.create_future())
         return self._waiting[-1]
@@ -197,18 +210,29 @@ class Connection(asyncio.Protocol):
         _error, at = _take_string(response, 2)
         return response[at + 4 : -8].decode()
 
-    async def _produce(self, partitions: Sequence[int], batch: bytes, count: int) -> None:
-        topic, records = self.topic, _uvarint(len(batch) + 1) + batch + b"\0"
-        parts = [pack(">i", index) + records for index in partitions]
+    async def _produce(self, batches: Mapping[int, bytes], count: int) -> list[tuple[int, int]]:
+        topic, acknowledged = self.topic, []
+        parts = [pack(">i", index) + _uvarint(len(batch) + 1) + batch + b"\0" for index, batch in batches.items()]
         response = await self._call(_PRODUCE, topic.produce_start + _array(parts) + b"\0\0")
+        _, first = _take_uvarint(response, 3 + len(topic.name))
         for number in range(len(parts)):
-            at = 4 + len(topic.name) + number * _PRODUCED_PARTITION.size
-            index, code, offset = _PRODUCED_PARTITION.unpack_from(response, at)
+            index, code, offset = _PRODUCED_PARTITION.unpack_from(response, first + number * _PRODUCED_PARTITION.size)
             _check("Produce", code)
             topic.ends[index] = max(topic.ends[index], offset + count)
+            acknowledged.append((index, offset))
+        return acknowledged
 
     def _identity(self) -> bytes:
         return _string(self._group) + pack(">i", self._generation) + _string(self._member)
+
+
+def records_in(size_bytes: int) -> int:
+    """Return the number of records whose batch is closest to this size."""
+    return max(1, round((size_bytes - len(_batch(0))) / len(_records(1))))
+
+
+def batch_bytes(count: int) -> int:
+    return len(_batch(count))
 
 
 def _check(api: str, code: int) -> None:

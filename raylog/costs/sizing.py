@@ -15,6 +15,7 @@ from raylog.costs.prices import Machine, Region
 from raylog.costs.traffic import Layout, Traffic, Workload, traffic
 from raylog.model.capacity import BUSY_MAX, Capacity
 from raylog.model.config import ClusterConfig
+from raylog.model.limits import Limits
 from raylog.model.limits.units import MIB
 from raylog.model.load import weight
 from raylog.storage.wals.wal_class import WalClass
@@ -55,9 +56,11 @@ def smallest_layout(
     *,
     has_file_system: bool = False,
     relay: bool = False,
+    limits: Limits | None = None,
 ) -> Layout | None:
     """Return the smallest cluster layout that handles ``peak``, or None if it needs more than ``NODES_MAX`` nodes."""
     counts, defaults = range(peak.zones, NODES_MAX + 1, peak.zones), ClusterConfig()
+    limits = limits or Limits()
 
     def layout(nodes: int) -> Layout:
         return Layout(
@@ -68,6 +71,7 @@ def smallest_layout(
             wal=wal,
             has_file_system=has_file_system,
             relay=relay,
+            limits=limits,
             measured=measured,
         )
 
