@@ -28,10 +28,13 @@ _SHAPE: Final = Shape()
 _CHECK_SHAPE: Final = Shape(nodes=1, gateways=1, partitions=42, producers=12, members=4)
 _BATCHES_KIB: Final = (64, 16, 1)
 _FIRST_RATE_HZ: Final = 400.0
+_SEARCH_STEP_S: Final = 0.5
 _SEARCH_STEPS_MAX: Final = 10
 _SEARCH_TOLERANCE: Final = 0.07
 _SETTLE_S: Final = {Wal.RELAY: 0.3, Wal.FILE: 0.3, Wal.OBJECT: 1.0}
 """How long a load runs before it is measured. An object WAL needs several flush intervals."""
+_ADAPTATION_S: Final = 1.5
+"""How long a new load runs before the first pass, so that the roles' moving averages follow it."""
 _PROFILES: Final = ROOT / ".cache" / "profiles"
 
 
@@ -104,7 +107,7 @@ class _Run:
         for cluster in clusters:
             if self._fixed_hz or (self._has_one_rate and cluster is not clusters[0]):
                 self._rates_hz[cluster] = self._rates_hz[clusters[0]]
-                self._measure(cluster, batch_kib, self._seconds / 2, "warm-up")
+                self._measure(cluster, batch_kib, _ADAPTATION_S, "warm-up")
             else:
                 self._find_rate(cluster, batch_kib)
         with ExitStack() as stack:
@@ -121,10 +124,10 @@ class _Run:
 
     def _find_rate(self, cluster: Cluster, batch_kib: int) -> None:
         """Approach the target load from the last batch size's rate."""
-        for _ in range(_SEARCH_STEPS_MAX):
-            sample = self._measure(cluster, batch_kib, self._seconds / 2, "search")
+        for step in range(1, _SEARCH_STEPS_MAX + 1):
+            sample = self._measure(cluster, batch_kib, _SEARCH_STEP_S, "search")
             self._correct_rate(cluster, sample)
-            if abs(share_of_target(sample) - 1) < _SEARCH_TOLERANCE:
+            if step * _SEARCH_STEP_S >= _ADAPTATION_S and abs(share_of_target(sample) - 1) < _SEARCH_TOLERANCE:
                 return
 
     def _measure(self, cluster: Cluster, batch_kib: int, seconds: float, step: str) -> Sample:

@@ -32,7 +32,7 @@ _NETWORK_S: Final = 0.0015
 _CONSUMER_S: Final = 0.0005
 """The time from a response to the consumer's next fetch."""
 _WARM_UP: Final = Load(batch_kib=16, node_hz=10, settle_s=1.5, measured_s=1.5)
-"""Lasts until the relay is in use, and a volume's WAL has its segments."""
+"""Lasts until the relay is in use."""
 _PATIENCE_S: Final = 60.0
 
 T = TypeVar("T")

@@ -187,7 +187,7 @@ class _Roles(_supervisor.Supervisor):
 def _options(plan: Plan, folder: Path) -> ClusterOptions:
     wal_url = {
         Wal.RELAY: f"file://{folder}/nfs?{_FLUSH}",
-        Wal.FILE: f"file://{folder}/volume?{_FLUSH}&capacity=256MiB&segment=16MiB",  # is preallocated in the warm-up
+        Wal.FILE: f"file://{folder}/volume?{_FLUSH}&capacity=512MiB&segment=16MiB",  # takes memory
         Wal.OBJECT: "object:",
     }[plan.wal]
     known = Limits().by_name()

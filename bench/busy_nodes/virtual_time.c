@@ -2,16 +2,16 @@
  *
  * The clock. All attached processes read one virtual clock. Its keeper has the lowest priority on their CPU, so it runs
  * when they are all blocked, and moves the clock to the next alarm. A role's CPU time keeps the role busy for as much
- * virtual time, which it sleeps off before it polls or writes to a socket. Requests therefore queue and share work as on
- * separate cores. The clients' CPU time is free.
+ * virtual time, which it sleeps off before it polls or writes to a socket. Requests therefore queue and share work as
+ * on separate cores. The clients' CPU time is free.
  *
  * A role's view. Its clocks include the time that it has yet to sleep off. Its process CPU time omits the overhead,
  * which is this library's waiting and the copying to and from files in memory. The ratio of the two is thus the
  * utilisation that the benchmark reports. The clocks advance only at polls, socket writes and file calls.
  *
  * Files. The cluster's folder has a subfolder for each kind of storage. "nfs" appears in the mount table as NFS, and is
- * as slow as FSx in bench/many_nodes/file_server.py. "volume" is as slow as gp3 in bench/many_nodes/wals.py. Neither has
- * a queue that processes share. Raylog's own latency model delays "bucket". Files are also modelled in real time.
+ * as slow as FSx in bench/many_nodes/file_server.py. "volume" is as slow as gp3 in bench/many_nodes/wals.py. Neither
+ * has a queue that processes share. Raylog's own latency model delays "bucket". Files are also modelled in real time.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -93,8 +93,8 @@ static double shared_time_s(clockid_t clock, const struct timespec *time) {
     return clock == CLOCK_REALTIME ? to_seconds(time) - shared->wall_offset_s : to_seconds(time) / clock_factor;
 }
 
-/* From this time on, the keeper interrupts the thread's system calls, and holds the clock until the alarm is reset to 0.
- * It repeats the signal, so one that arrives just before the call is not lost. */
+/* From this time on, the keeper interrupts the thread's system calls, and holds the clock until the alarm is reset to
+ * 0. It repeats the signal, so one that arrives just before the call is not lost. */
 static void set_alarm(double at_s) {
     if (!own_alarm) {
         int index = shared->threads++;
@@ -340,13 +340,19 @@ static double draw_s(double p50_ms, double p99_ms) {
     return p50_ms / 1000 * pow(p99_ms / p50_ms, normal / 2.326);
 }
 
-static void after_transfer(int fd, bool is_write, ssize_t size, double began_s) {
+/* A WAL zeroes its segments only once, so that is no part of the steady state, and takes no time here. */
+static bool is_preallocation(const void *data, ssize_t size) {
+    static const char zeros[4096];
+    return size >= (ssize_t)sizeof zeros && !memcmp(data, zeros, sizeof zeros);
+}
+
+static void after_transfer(int fd, bool is_write, const void *data, ssize_t size, double began_s) {
     char path[PATH_MAX];
     Storage storage = storage_of_open(fd, path);
     if (storage == ELSEWHERE) return;
     discount();
     if (storage == BUCKET) count(BUCKET_BYTES, size);
-    if (storage == VOLUME && is_write) unsynced_bytes += size;
+    if (storage == VOLUME && is_write && !(data && is_preallocation(data, size))) unsynced_bytes += size;
     if (storage != NFS) return;
     bool is_ring = strstr(path, ".ring"), is_fence = strstr(path, "/fence");
     if (is_write) count(is_ring ? RING_WRITES : WAL_WRITES, 1);
@@ -355,21 +361,22 @@ static void after_transfer(int fd, bool is_write, ssize_t size, double began_s) 
     sleep_until(began_s + (is_write ? draw_s(1.5, 6) : draw_s(0.4, 2)) + 0.0017 * size / MIB + round_trip_s);
 }
 
-#define TRANSFER(is_write, name, parameters, ...)                    \
-    ssize_t name parameters {                                        \
-        if (!counts) return REAL(name)(fd, __VA_ARGS__);             \
-        charge();                                                    \
-        double began_s = own_now_s();                                \
-        ssize_t done = REAL(name)(fd, __VA_ARGS__);                  \
-        if (done >= 0) after_transfer(fd, is_write, done, began_s);  \
-        return done;                                                 \
+typedef const struct iovec *Parts;
+#define TRANSFER(is_write, buffer, name, parameters, ...)                   \
+    ssize_t name parameters {                                               \
+        if (!counts) return REAL(name)(fd, __VA_ARGS__);                    \
+        charge();                                                           \
+        double began_s = own_now_s();                                       \
+        ssize_t done = REAL(name)(fd, __VA_ARGS__);                         \
+        if (done >= 0) after_transfer(fd, is_write, buffer, done, began_s); \
+        return done;                                                        \
     }
-TRANSFER(false, pread64, (int fd, void *data, size_t size, off64_t at), data, size, at)
-TRANSFER(false, preadv64, (int fd, const struct iovec *parts, int n, off64_t at), parts, n, at)
-TRANSFER(false, preadv64v2, (int fd, const struct iovec *parts, int n, off64_t at, int flags), parts, n, at, flags)
-TRANSFER(true, pwrite64, (int fd, const void *data, size_t size, off64_t at), data, size, at)
-TRANSFER(true, pwritev64, (int fd, const struct iovec *parts, int n, off64_t at), parts, n, at)
-TRANSFER(true, pwritev64v2, (int fd, const struct iovec *parts, int n, off64_t at, int flags), parts, n, at, flags)
+TRANSFER(false, NULL, pread64, (int fd, void *data, size_t size, off64_t at), data, size, at)
+TRANSFER(false, NULL, preadv64, (int fd, Parts parts, int n, off64_t at), parts, n, at)
+TRANSFER(false, NULL, preadv64v2, (int fd, Parts parts, int n, off64_t at, int flags), parts, n, at, flags)
+TRANSFER(true, data, pwrite64, (int fd, const void *data, size_t size, off64_t at), data, size, at)
+TRANSFER(true, NULL, pwritev64, (int fd, Parts parts, int n, off64_t at), parts, n, at)
+TRANSFER(true, NULL, pwritev64v2, (int fd, Parts parts, int n, off64_t at, int flags), parts, n, at, flags)
 
 /* A volume receives a thread's writes when the thread syncs them. */
 int fdatasync(int fd) {

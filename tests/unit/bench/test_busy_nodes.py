@@ -136,4 +136,6 @@ def test_each_wal_yields_its_figures(wal: Wal, expected: list[str], absent: list
     figures = {name.removeprefix(f"{wal} 16 KiB: "): float(cell.replace(",", "")) for name, cell in rows}
     assert {*figures} >= {CPU, "end to end: p99, ms", "heartbeats and commits per s", "price, $ a month", *expected}
     assert not {*figures} & {*absent}
+    if wal is Wal.FILE:
+        assert figures["bytes to the file system per byte"] == pytest.approx(1, abs=0.1)
     assert (figures["bytes between zones per byte"] < 0.5) == (wal is Wal.RELAY)
