@@ -14,7 +14,7 @@ import subprocess
 import sys
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
-from contextlib import asynccontextmanager, nullcontext
+from contextlib import asynccontextmanager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -48,7 +48,7 @@ class _Clients:
         self._processes: list[Process] = []
         self._producers: list[Connection] = []
         self._tasks: set[asyncio.Task[None]] = set()
-        self._failure: asyncio.Future[None] | None = None
+        self._failure: asyncio.Future[Any] | None = None
         self._progress = asyncio.Event()
         self._sent = self._fetches = self._group_requests = 0
         self._acknowledged: dict[tuple[int, int], tuple[float, float]] = {}
@@ -246,8 +246,9 @@ def main(folder: Path) -> None:
         for process, cpu in zip(processes, cpus, strict=False):  # the gateway comes first
             for thread in os.listdir(f"/proc/{process.pid}/task"):
                 os.sched_setaffinity(int(thread), {cpu})
-    while sys.stdin.buffer.peek():  # type: ignore[attr-defined]
-        run(clients.measure(pickle.load(sys.stdin.buffer)))
+    with suppress(EOFError):  # the benchmark has exited
+        while True:
+            run(clients.measure(pickle.load(sys.stdin.buffer)))
 
 
 if __name__ == "__main__":

@@ -166,7 +166,10 @@ class _Roles(_supervisor.Supervisor):
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         async def respond(number: int, method: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
             call = self._leader_on if method == "leader_on" else getattr(self.controller, method)
-            (outcome,) = await asyncio.gather(call(*args, **kwargs), return_exceptions=True)
+            try:
+                outcome = await call(*args, **kwargs)
+            except Exception as error:  # noqa: BLE001 (the caller gets it)
+                outcome = error
             _send(writer, (number, outcome))
 
         async with asyncio.TaskGroup() as calls:
