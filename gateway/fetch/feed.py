@@ -29,7 +29,7 @@ from raylog.model.runtime.rounds import Round
 from raylog.model.runtime.tasks import discard_result
 from raylog.model.runtime.unexpected import report
 from raylog.protocol.gather import in_memory
-from raylog.protocol.internal.feed import DECLINED, LOST, NO_OFFSET, OK, Change, FeedKey, Poll, Update, Updates
+from raylog.protocol.internal.feed import DECLINED, LOST, NO_OFFSET, OK, Change, FeedKey, Poll, Update, Updates, to_ms
 from raylog.protocol.internal.publisher import Cursor, Publisher
 from raylog.protocol.transport.frame_memory import SIZE_BYTES
 
@@ -69,7 +69,8 @@ class Feeds:
         self._feeds: dict[LeaderId, Feed] = {}
         self._kept: deque[_Arrival] = deque()
         self._due: dict[Feed, None] = {}
-        self._round = Round(sources.pace, self._apply_due)
+        self._gap_s = 0.0
+        self._round = Round(sources.pace, self._apply_due, gap_s=lambda: self._gap_s)
         sources.peers.serve(Kind.FEED, self._pass_on)
 
     def of(self, leader_id: LeaderId) -> "Feed":
@@ -78,12 +79,12 @@ class Feeds:
             feed = self._feeds[leader_id] = Feed(self, leader_id)
         return feed
 
-    def apply_in_round(self, feed: "Feed") -> None:
-        self._due[feed] = None
-        if self.sources.pace.gap_s():
+    def apply_in_round(self, feed: "Feed", gap_s_max: float) -> None:
+        if gap_s_max and (gap_s := self.sources.pace.wanted_gap_s()):
+            self._due[feed], self._gap_s = None, min(gap_s, gap_s_max)
             self._round.request()
         else:
-            self._apply_due()
+            feed.apply()
 
     def keep(self, arrival: _Arrival) -> None:
         self._kept.append(arrival)
@@ -129,6 +130,7 @@ class Feed:
         self._source: Source | None = None
         self._subscription = self._responses = 0
         self._heard_s = self._checked_s = -_NEVER
+        self._gap_s_max = 0.0
         self._changes: dict[FeedKey, Tail | None] = {}
         self._unused: dict[Tail, float] = {}
         """Since when each tail without followers has been so."""
@@ -139,7 +141,11 @@ class Feed:
         self._sending: asyncio.Handle | None = None
         self._arrived: list[_Arrival] = []
         self._publisher = Publisher(
-            self._read, feeds.sources.pace, feeds.limits.subscribed_partitions_max, self.is_current
+            self._read,
+            feeds.sources.pace,
+            feeds.limits.subscribed_partitions_max,
+            lambda: self._gap_s_max,
+            self.is_current,
         )
 
     def is_current(self) -> bool:
@@ -260,7 +266,7 @@ class Feed:
             is_first=not self._responses,
             is_far=sources.is_far(self._leader_id),
             wait_ms=wait_ms,
-            gap_ms=round(1000 * sources.pace.gap_s()),
+            gap_ms=to_ms(sources.pace.wanted_gap_s()),
         )
         poll.bytes_max = min(self._feeds.limits.tail_copies_bytes // _RESPONSES_PER_CAPACITY, 2**31)
         if not wait_ms:
@@ -302,12 +308,12 @@ class Feed:
         if updates.status != OK or updates.number not in (0, self._responses):
             self._fail(is_declined=updates.status == DECLINED)
             return
-        self._heard_s = self._clock.monotonic()
+        self._heard_s, self._gap_s_max = self._clock.monotonic(), updates.gap_ms_max / 1000
         self._arrived.append(_Arrival(self, updates.updates, len(frame)))
         if is_immediate:
             self._end_sync(source)
         else:
-            self._feeds.apply_in_round(self)
+            self._feeds.apply_in_round(self, self._gap_s_max)
         if self._source is source:
             self._continue(source)
 

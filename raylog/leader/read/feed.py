@@ -22,7 +22,8 @@ class LeaderFeed:
         self._metrics = environment.metrics
         self._bytes_max = environment.limits.leader.fetch_bytes_max
         self._partitions = partitions
-        self.publisher = Publisher(self._read, environment.pace, environment.limits.leader.subscribed_partitions_max)
+        pace, partitions_max = environment.pace, environment.limits.leader.subscribed_partitions_max
+        self.publisher = Publisher(self._read, pace, partitions_max, pace.allowed_gap_s)
 
     def serve(self, call: Call) -> None:
         call.request.bytes_max = min(call.request.bytes_max, self._bytes_max)

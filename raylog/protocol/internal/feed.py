@@ -34,11 +34,17 @@ _MARK: Final = 0xFE
 _MARKED: Final = struct.Struct(">iB")
 _POLL: Final = struct.Struct(">Q??IHII")
 _CHANGE: Final = struct.Struct(">16siq?")
-_RESPONSE: Final = struct.Struct(">BI")
+_RESPONSE: Final = struct.Struct(">BQH")
 _UPDATE: Final = struct.Struct(">16siiqqqq??II")
 _ABORTED: Final = struct.Struct(">qq")
 _ID_BYTES: Final = 16
+_GAP_S_MAX: Final = 60.0
 _FROM_BYTES: Final = int.from_bytes
+
+
+def to_ms(gap_s: float) -> int:
+    """Return the length of a round as the messages state it."""
+    return round(1000 * min(gap_s, _GAP_S_MAX))
 
 
 class Change:
@@ -128,10 +134,12 @@ class Update:
 class Updates:
     """The response to a poll."""
 
-    def __init__(self, status: int, number: int = 0) -> None:
+    def __init__(self, status: int, number: int = 0, gap_ms_max: int = 0) -> None:
         self.status = status
         self.number = number
         """Counts the subscription's responses from 1, because each one builds on all earlier ones."""
+        self.gap_ms_max = gap_ms_max
+        """The longest round that the latency of the leader's WAL allows."""
         self.updates: list[Update] = []
 
     @property
@@ -141,7 +149,7 @@ class Updates:
     def encode(self, correlation_id: int) -> list[Part]:
         """Return a frame, without copying large records."""
         buffer = FrameBuffer()
-        buffer.write(_MARKED.pack(correlation_id, _MARK) + _RESPONSE.pack(self.status, self.number))
+        buffer.write(_MARKED.pack(correlation_id, _MARK) + _RESPONSE.pack(self.status, self.number, self.gap_ms_max))
         for each in self.updates:
             buffer.write(
                 _UPDATE.pack(
@@ -170,8 +178,8 @@ def decode_updates(frame: Buffer) -> Updates:
     try:
         if _MARKED.unpack_from(view)[1] != _MARK:
             return Updates(DECLINED)
-        status, number = _RESPONSE.unpack_from(view, _MARKED.size)
-        response, at = Updates(status, number), _MARKED.size + _RESPONSE.size
+        status, number, gap_ms_max = _RESPONSE.unpack_from(view, _MARKED.size)
+        response, at = Updates(status, number, gap_ms_max), _MARKED.size + _RESPONSE.size
         while at != len(view):
             at = _decode_update(view, at, response.updates)
     except struct.error as error:

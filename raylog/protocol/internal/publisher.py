@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import Final
 
 from raylog.model.runtime.rounds import Pace
-from raylog.protocol.internal.feed import DECLINED, LOST, NO_OFFSET, OK, FeedKey, Poll, Update, Updates
+from raylog.protocol.internal.feed import DECLINED, LOST, NO_OFFSET, OK, FeedKey, Poll, Update, Updates, to_ms
 
 _UNUSED_S: Final = 10.0
 """A subscription without a poll ends within this time."""
@@ -49,6 +49,7 @@ class Publisher:
         read: Callable[[Cursor, int], Update],
         pace: Pace,
         partitions_max: int,
+        allowed_gap_s: Callable[[], float],
         is_current: Callable[[], bool] | None = None,
     ) -> None:
         """``read`` returns a partition's update with at most so many bytes. Unless ``is_current``, only a change
@@ -58,6 +59,7 @@ class Publisher:
         self._read = read
         self._pace = pace
         self._partitions_max = partitions_max
+        self._allowed_gap_s = allowed_gap_s
         self._is_current = is_current
         self._subscribers: dict[int, Subscriber] = {}
         self._cursors: dict[FeedKey, dict[Cursor, None]] = {}
@@ -136,14 +138,16 @@ class Publisher:
         respond, subscriber.standing = subscriber.standing, None
         if respond is not None:
             now_s = subscriber.used_s = self._pace.clock.monotonic()
-            gap_ms = max(subscriber.poll.gap_ms, round(1000 * self._pace.gap_s()))
+            response = self._collect(subscriber)
+            gap_ms = min(response.gap_ms_max, max(subscriber.poll.gap_ms, to_ms(self._pace.wanted_gap_s())))
             # Rounds end at multiples of their length, so that subscribers share a wake-up and a write of the relay.
             subscriber.round_end_s = (round(1000 * now_s) // gap_ms + 1) * gap_ms / 1000 if gap_ms else 0.0
-            respond(self._collect(subscriber))
+            respond(response)
 
     def _collect(self, subscriber: Subscriber) -> Updates:
         subscriber.responses += 1
-        response, left_bytes = Updates(OK, subscriber.responses), subscriber.poll.bytes_max
+        response = Updates(OK, subscriber.responses, to_ms(self._allowed_gap_s()))
+        left_bytes = subscriber.poll.bytes_max
         changed, subscriber.changed = subscriber.changed, {}
         for cursor in changed:
             update = self._read(cursor, left_bytes if cursor.wants_records else 0)
