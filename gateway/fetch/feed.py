@@ -37,6 +37,8 @@ CHANGES_MAX: Final = 1000
 """A poll adds or removes at most this many partitions, so that a large subscription takes turns with producers."""
 _WAIT_MS_MIN: Final = 100
 _RETRY_S: Final = 0.02
+_IDLE_S: Final = 120.0
+"""A feed ends after this long without a fetch, so that paused consumers do not keep an idle leader running."""
 _PAUSES_PER_KEEP: Final = 5
 """Unwanted batches pause a partition's records for this many times as long as they were kept."""
 _RESPONSES_PER_CAPACITY: Final = 4
@@ -46,7 +48,7 @@ _NEVER: Final = float("inf")
 
 
 class _Arrival:
-    """A response whose memory the tails keep, for as long as any of them has its batches."""
+    """A response, which counts with its whole size until the tails drop its batches."""
 
     def __init__(self, feed: "Feed", updates: list[Update], size_bytes: int) -> None:
         self.feed = feed
@@ -122,6 +124,7 @@ class Feed:
 
     def __init__(self, feeds: Feeds, leader_id: LeaderId) -> None:
         self.tails: dict[FeedKey, Tail] = {}
+        self.used_s = 0.0
         self._feeds = feeds
         self._leader_id = leader_id
         self._clock = feeds.clock
@@ -157,7 +160,7 @@ class Feed:
         tail = self.tails.get(key)
         if tail is None:
             tail = self.tails[key] = Tail(key, offset, client_id)
-            self._unused[tail] = self._clock.monotonic()
+            self._unused[tail] = self.used_s = self._clock.monotonic()
             self._change(key, tail)
         return tail
 
@@ -331,13 +334,18 @@ class Feed:
         if now_s - self._checked_s >= self._feeds.limits.plan_s_max:
             self._checked_s = now_s
             self._end_unused(now_s)
-            if self.tails and not source.is_same(self._feeds.sources.choose(self._leader_id, next(iter(self.tails)))):
+            if not self._is_wanted(source, now_s):
                 self._start_over()
                 return
         if pause_s := source.pause_s(len(self.tails)):
             self._send_later(pause_s)
         elif self._sending is None:
             self._send_polls()
+
+    def _is_wanted(self, source: Source, now_s: float) -> bool:
+        if not self.tails or (now_s - self.used_s > _IDLE_S and not self._publisher.partitions):
+            return False
+        return source.is_same(self._feeds.sources.choose(self._leader_id, next(iter(self.tails))))
 
     def _end_unused(self, now_s: float) -> None:
         for tail, since_s in list(self._unused.items()):

@@ -74,7 +74,6 @@ class LeaderReads:
         self._leader_id = leader_id
         self._feed = context.services.feeds.of(leader_id)
         self._changed = changed
-        self._on_change: Callable[[Subscribed], None] = self._tail_changed
         self._tails: dict[Subscribed, Tail] = {}
         self._due: dict[Subscribed, None] = {}
         self._unknown: dict[Subscribed, None] = {}
@@ -131,6 +130,7 @@ class LeaderReads:
         """Start a fetch that waits for ``wanted_bytes``, and asks this leader for at most ``share_bytes``."""
         self._context, self._wake, self._begun_s = context, wake, now_s
         self._wanted_bytes, self._share_bytes = wanted_bytes, share_bytes
+        self._feed.used_s = now_s
         self.examine()
         if self._passed_over:
             self._take_turns()
@@ -189,10 +189,8 @@ class LeaderReads:
         """Prepare to wait for ``min_bytes``: follow all partitions, and start to read the records that are planned."""
         for entry, found in self._found.items():
             if found.prepared_offset < found.end_offset:
-                offset, found.prepared_offset = (
-                    max(found.prepared_offset, entry.position.fetch_offset),
-                    found.end_offset,
-                )
+                offset = max(found.prepared_offset, entry.position.fetch_offset)
+                found.prepared_offset = found.end_offset
                 if self._follow(entry) and found.response is not None:
                     self._tail_changed(entry)
                 if isinstance(found.response, PlannedResponse):
@@ -318,7 +316,7 @@ class LeaderReads:
 
     def _attach(self, entry: Subscribed, tail: Tail) -> None:
         self._tails[entry] = tail
-        self._feed.follow(tail, entry, self._on_change)
+        self._feed.follow(tail, entry, self._tail_changed)
 
     def _unfollow(self, entry: Subscribed) -> None:
         tail = self._tails.pop(entry, None)

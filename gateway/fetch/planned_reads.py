@@ -23,7 +23,7 @@ from raylog.gateway.fetch.context import FetchContext
 from raylog.gateway.fetch.leader_requests import fetch_again, unreadable
 from raylog.gateway.fetch.subscribed import Subscribed
 from raylog.model.errors import CorruptError, NotFoundError, RetryError
-from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.buffers import Buffer, part_to_keep
 from raylog.model.runtime.tasks import discard_result, gather
 from raylog.protocol.batches.batch import HEADER_BYTES, BatchHeader, headers, read_bare_header
 from raylog.protocol.fetch_codec import PartitionKey
@@ -279,7 +279,7 @@ def assemble(found: Ranges, bounds: Bounds, data: list[list[memoryview]]) -> Rec
             headers(run), bounds._replace(limit_bytes=left_bytes, must_return_batch=must_return_batch)
         )
         if given is not None:
-            records.extend((_part(run, given),))
+            records.extend((part_to_keep(run, given.start, given.end),))
         if is_cut_short:
             break  # any later batch, however small, would leave a gap
     return records
@@ -429,9 +429,3 @@ def _cut(run: Iterable[BatchHeader], bounds: Bounds) -> tuple[_Selected | None, 
             break
         end, last_offset = header.end, header.last_offset
     return (None if start == end else _Selected(start, end, first_offset, last_offset)), is_cut_short
-
-
-def _part(run: Buffer, given: _Selected) -> Buffer:
-    part = memoryview(run)[given.start : given.end]
-    # Copy a small part, as the block cache does: a view keeps the whole run in memory until the client has read it.
-    return part if 2 * len(part) >= len(run) else bytes(part)

@@ -8,7 +8,7 @@ from typing import Final
 
 from raylog.gateway.fetch.answers import PartitionResponse, PlannedResponse
 from raylog.gateway.fetch.subscribed import Subscribed
-from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.buffers import Buffer, part_to_keep
 from raylog.protocol.batches.batch import headers
 from raylog.protocol.fetch_codec import PartitionResult, Position
 from raylog.protocol.gather import RecordsParts
@@ -215,7 +215,7 @@ def _add_batches(
             break
         end, offset = header.end, header.last_offset + 1
     if start < end:
-        records.extend((piece.records[start:end],))
+        records.extend((part_to_keep(piece.records, start, end),))
     return offset
 
 

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from raylog.model.errors import InvalidError
-from raylog.model.runtime.buffers import Buffer
+from raylog.model.runtime.buffers import Buffer, part_to_keep
 from raylog.protocol.gather import FrameBuffer, Part, RecordsParts
 
 OK: Final = 0
@@ -173,7 +173,7 @@ class Updates:
 
 
 def decode_updates(frame: Buffer) -> Updates:
-    """Decode a response without its size prefix. Its records are views of the frame. Raises InvalidError."""
+    """Decode a response without its size prefix. Raises InvalidError."""
     view = memoryview(frame)
     try:
         if _MARKED.unpack_from(view)[1] != _MARK:
@@ -198,6 +198,6 @@ def _decode_update(view: memoryview, at: int, updates: list[Update]) -> int:
         update.aborted = [_ABORTED.unpack_from(view, at + n * _ABORTED.size) for n in range(aborted_count)]
         at += aborted_count * _ABORTED.size
     if size_bytes:
-        update.records = view[at : at + size_bytes]
+        update.records = part_to_keep(view, at, at + size_bytes)
     updates.append(update)
     return at + size_bytes
