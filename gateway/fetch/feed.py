@@ -29,7 +29,7 @@ from raylog.model.runtime.rounds import Round
 from raylog.model.runtime.tasks import discard_result
 from raylog.model.runtime.unexpected import report
 from raylog.protocol.gather import in_memory
-from raylog.protocol.internal.feed import DECLINED, LOST, NO_OFFSET, OK, Change, FeedKey, Poll, Update, Updates
+from raylog.protocol.internal.feed import DECLINED, LOST, NO_OFFSET, OK, Change, FeedKey, Poll, Update, Updates, to_ms
 from raylog.protocol.internal.publisher import Cursor, Publisher
 from raylog.protocol.transport.frame_memory import SIZE_BYTES
 
@@ -37,6 +37,8 @@ CHANGES_MAX: Final = 1000
 """A poll adds or removes at most this many partitions, so that a large subscription takes turns with producers."""
 _WAIT_MS_MIN: Final = 100
 _RETRY_S: Final = 0.02
+_IDLE_S: Final = 120.0
+"""A feed ends after this long without a fetch, so that paused consumers do not keep an idle leader running."""
 _PAUSES_PER_KEEP: Final = 5
 """Unwanted batches pause a partition's records for this many times as long as they were kept."""
 _RESPONSES_PER_CAPACITY: Final = 4
@@ -46,7 +48,7 @@ _NEVER: Final = float("inf")
 
 
 class _Arrival:
-    """A response whose memory the tails keep, for as long as any of them has its batches."""
+    """A response, which counts with its whole size until the tails drop its batches."""
 
     def __init__(self, feed: "Feed", updates: list[Update], size_bytes: int) -> None:
         self.feed = feed
@@ -69,7 +71,8 @@ class Feeds:
         self._feeds: dict[LeaderId, Feed] = {}
         self._kept: deque[_Arrival] = deque()
         self._due: dict[Feed, None] = {}
-        self._round = Round(sources.pace, self._apply_due)
+        self._gap_s = 0.0
+        self._round = Round(sources.pace, self._apply_due, gap_s=lambda: self._gap_s)
         sources.peers.serve(Kind.FEED, self._pass_on)
 
     def of(self, leader_id: LeaderId) -> "Feed":
@@ -78,12 +81,12 @@ class Feeds:
             feed = self._feeds[leader_id] = Feed(self, leader_id)
         return feed
 
-    def apply_in_round(self, feed: "Feed") -> None:
-        self._due[feed] = None
-        if self.sources.pace.gap_s():
+    def apply_in_round(self, feed: "Feed", gap_s_max: float) -> None:
+        if gap_s_max and (gap_s := self.sources.pace.wanted_gap_s()):
+            self._due[feed], self._gap_s = None, min(gap_s, gap_s_max)
             self._round.request()
         else:
-            self._apply_due()
+            feed.apply()
 
     def keep(self, arrival: _Arrival) -> None:
         self._kept.append(arrival)
@@ -121,6 +124,7 @@ class Feed:
 
     def __init__(self, feeds: Feeds, leader_id: LeaderId) -> None:
         self.tails: dict[FeedKey, Tail] = {}
+        self.used_s = 0.0
         self._feeds = feeds
         self._leader_id = leader_id
         self._clock = feeds.clock
@@ -129,6 +133,7 @@ class Feed:
         self._source: Source | None = None
         self._subscription = self._responses = 0
         self._heard_s = self._checked_s = -_NEVER
+        self._gap_s_max = 0.0
         self._changes: dict[FeedKey, Tail | None] = {}
         self._unused: dict[Tail, float] = {}
         """Since when each tail without followers has been so."""
@@ -139,7 +144,11 @@ class Feed:
         self._sending: asyncio.Handle | None = None
         self._arrived: list[_Arrival] = []
         self._publisher = Publisher(
-            self._read, feeds.sources.pace, feeds.limits.subscribed_partitions_max, self.is_current
+            self._read,
+            feeds.sources.pace,
+            feeds.limits.subscribed_partitions_max,
+            lambda: self._gap_s_max,
+            self.is_current,
         )
 
     def is_current(self) -> bool:
@@ -151,7 +160,7 @@ class Feed:
         tail = self.tails.get(key)
         if tail is None:
             tail = self.tails[key] = Tail(key, offset, client_id)
-            self._unused[tail] = self._clock.monotonic()
+            self._unused[tail] = self.used_s = self._clock.monotonic()
             self._change(key, tail)
         return tail
 
@@ -260,7 +269,7 @@ class Feed:
             is_first=not self._responses,
             is_far=sources.is_far(self._leader_id),
             wait_ms=wait_ms,
-            gap_ms=round(1000 * sources.pace.gap_s()),
+            gap_ms=to_ms(sources.pace.wanted_gap_s()),
         )
         poll.bytes_max = min(self._feeds.limits.tail_copies_bytes // _RESPONSES_PER_CAPACITY, 2**31)
         if not wait_ms:
@@ -302,12 +311,12 @@ class Feed:
         if updates.status != OK or updates.number not in (0, self._responses):
             self._fail(is_declined=updates.status == DECLINED)
             return
-        self._heard_s = self._clock.monotonic()
+        self._heard_s, self._gap_s_max = self._clock.monotonic(), updates.gap_ms_max / 1000
         self._arrived.append(_Arrival(self, updates.updates, len(frame)))
         if is_immediate:
             self._end_sync(source)
         else:
-            self._feeds.apply_in_round(self)
+            self._feeds.apply_in_round(self, self._gap_s_max)
         if self._source is source:
             self._continue(source)
 
@@ -325,13 +334,18 @@ class Feed:
         if now_s - self._checked_s >= self._feeds.limits.plan_s_max:
             self._checked_s = now_s
             self._end_unused(now_s)
-            if self.tails and not source.is_same(self._feeds.sources.choose(self._leader_id, next(iter(self.tails)))):
+            if not self._is_wanted(source, now_s):
                 self._start_over()
                 return
         if pause_s := source.pause_s(len(self.tails)):
             self._send_later(pause_s)
         elif self._sending is None:
             self._send_polls()
+
+    def _is_wanted(self, source: Source, now_s: float) -> bool:
+        if not self.tails or (now_s - self.used_s > _IDLE_S and not self._publisher.partitions):
+            return False
+        return source.is_same(self._feeds.sources.choose(self._leader_id, next(iter(self.tails))))
 
     def _end_unused(self, now_s: float) -> None:
         for tail, since_s in list(self._unused.items()):
