@@ -195,7 +195,7 @@ def read_feed_poll(data: bytes) -> tuple[Any, ...]:
 
 
 def write_feed_updates() -> Any:
-    response = feed.Updates(feed.OK, 12)
+    response = feed.Updates(feed.OK, 12, 8)
     for partition, values in enumerate(_UPDATES):
         response.updates.append(update := feed.Update((TOPIC_ID.int, partition)))
         for name, value in values.items():
@@ -207,7 +207,7 @@ def read_feed_updates(data: bytes) -> tuple[Any, ...]:
     response = feed.decode_updates(data)
     assert [each.key for each in response.updates] == [(TOPIC_ID.int, number) for number in range(len(_UPDATES))]
     updates = [{name: getattr(each, name) for name in _UPDATES[0]} for each in response.updates]
-    return response_correlation_id(data), response.status, response.number, updates
+    return response_correlation_id(data), response.status, response.number, response.gap_ms_max, updates
 
 
 def feed_status(name: str, status: int) -> Golden:
@@ -313,7 +313,7 @@ CONVENTIONS = [
     plan_and_error("plan-and-error-without-session", write_plan_and_error, "object"),
     frame("sparse-records-without-session", write_sparse_records, read_sparse_records, (True, b"batches")),
     frame("feed-poll", write_feed_poll, read_feed_poll, (_POLL | _POLL_REST, _CHANGES, (), ms(0))),
-    frame("feed-updates", write_feed_updates, read_feed_updates, (ID, feed.OK, 12, _UPDATES)),
+    frame("feed-updates", write_feed_updates, read_feed_updates, (ID, feed.OK, 12, 8, _UPDATES)),
     feed_status("feed-lost", feed.LOST),
     feed_status("feed-declined", feed.DECLINED),
     frame("slot-read", lambda: fetch(reads.slot_request(SLOT), reads.FarFetch.SLOT), decoded, SLOT),

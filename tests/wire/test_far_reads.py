@@ -311,7 +311,8 @@ def test_a_long_fetch_outlasts_many_polls_of_the_feed(tmp_path, monkeypatch):
         assert received(connection)[far] == (1, 1)
 
 
-def test_subscriptions_end_when_the_consumer_disconnects(tmp_path):
+def test_subscriptions_end_when_the_consumer_disconnects(tmp_path, monkeypatch):
+    monkeypatch.setattr("raylog.protocol.internal.publisher._UNUSED_S", 1.0)
     with two_zones(tmp_path, limits=Limits(gateway=replace(Limits().gateway, plan_s_max=0.2))) as cluster:
         partitions = eastern_partitions(cluster)
         fetches = cluster.gateway(1)._server.services.fetches

@@ -323,40 +323,48 @@ def pinned_bytes(feeds):
     return sum(memoryview(buffer).nbytes for buffer in buffers.values())
 
 
-def test_a_small_batch_counts_as_the_whole_response_that_it_keeps_in_memory(anywhere, connect, hold_feeds):
+def test_a_batch_counts_as_the_whole_response_that_it_keeps_in_memory(anywhere, connect, hold_feeds):
     reader, writer = connect(anywhere)
-    large = bytes(TAILS_BYTES // 5)
+    dropped, kept = bytes(TAILS_BYTES // 10), bytes(TAILS_BYTES // 8)
     for offset in range(8):
         release = hold_feeds()
-        writer.produce(large)
-        writer.produce(b"small", partition=1)
+        writer.produce(dropped)
+        writer.produce(kept, partition=1)
         reader.in_cluster(release)
         reader.await_tail(offset + 1, partition=1)
-        assert values_in(reader.read({0: 2 * offset, 1: offset})[1]) == {offset: b"small"}
-        writer.produce(large * 2)  # too large for the feed, so the tail drops its batches
+        assert values_in(reader.read({0: 2 * offset, 1: offset})[1]) == {offset: kept}
+        writer.produce(bytes(TAILS_BYTES // 3))  # too large for the feed, so the tail drops its batches
         reader.await_tail(2 * offset + 2)
         pinned, used = reader.in_cluster(lambda: (pinned_bytes(reader.feeds), reader.feeds.used_bytes))
-        assert len(large) < pinned <= used <= TAILS_BYTES
-    assert reader.take(1, 0, 8) == dict.fromkeys(range(8), b"small")
+        assert len(kept) < pinned <= used <= TAILS_BYTES
+    assert reader.take(1, 0, 8) == dict.fromkeys(range(8), kept)
 
 
-def test_unread_partitions_are_paused_and_unsubscribed(tmp_path, connect):
+def test_unread_partitions_are_paused_and_unsubscribed(tmp_path, connect, monkeypatch):
+    monkeypatch.setattr("raylog.protocol.internal.publisher._UNUSED_S", 2.0)
     with running(tmp_path, leaders_per_class=1, limits=limits(plan_s_max=0.2)) as cluster:
         reader, writer = connect(cluster)
         publisher, producer = reader.leader_parts().read.fetcher.feed.publisher, Transactions(10**6)
         writer.append_together(producer.batch(b"x"))
 
+        def cursors():
+            return reader.in_cluster(lambda: [each for own in publisher._cursors.values() for each in own])
+
         def is_paused():
             writer.produce(b"x")
             assert not reader.read({0: 0}, WAIT_MS, **COMMITTED)[0].records
-            cursors = reader.in_cluster(lambda: [each for own in publisher._cursors.values() for each in own])
-            return [(each.key[1], each.wants_records) for each in cursors] == [(0, False)]
+            return [(each.key[1], each.wants_records) for each in cursors()] == [(0, False)]
+
+        def is_resumed():
+            reader.follow({0: writer.latest().offset})
+            reader.read({0: writer.produce(b"x")})
+            return any(each.wants_records for each in cursors())
 
         until(is_paused, "the blocked partition brings only offsets, and the dropped one nothing")
         writer.append_together(producer.end(is_commit=True))
         end_offset = writer.latest().offset
         assert reader.take(0, 0, end_offset, **COMMITTED) == dict.fromkeys(range(end_offset - 1), b"x")
-        until(lambda: reader.read({0: end_offset}, WAIT_MS) and reader.tail().wants_records, "the pause ends")
+        until(is_resumed, "the pause ends")
         until(lambda: writer.produce(b"x") and not reader.tail(), "a consumer that has stopped loses its tail")
         until(lambda: not publisher.partitions, "the leader forgets the subscription")
         assert values_in(reader.read({0: end_offset})[0])[end_offset] == b"x"
@@ -392,7 +400,7 @@ def test_a_busy_gateway_gives_each_consumer_one_response_per_round(tmp_path, con
         reader, writer = connect(cluster)
         feeds = reader.feeds
         assert len(feeds._feeds) == 2
-        until(lambda: reader.in_cluster(feeds.sources.pace.gap_s), "the gateway is busy")
+        until(lambda: reader.in_cluster(feeds.sources.pace.wanted_gap_s), "the gateway is busy")
         monkeypatch.setattr(feeds._round, "request", lambda: None)  # the test ends the rounds
 
         def arrived():

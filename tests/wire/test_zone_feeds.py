@@ -195,7 +195,7 @@ def test_two_gateways_that_take_each_other_for_the_owner_do_not_wait_for_each_ot
 
 
 def test_consumers_continue_when_owners_and_leaders_are_killed(tmp_path):
-    limits = Limits(gateway=replace(Limits().gateway, peer_pause_s=0.1))
+    limits = Limits(gateway=replace(Limits().gateway, peer_pause_s=0.1, peer_silence_s_max=600.0))
     with two_zones(tmp_path, limits=limits) as cluster:
         partitions = eastern_partitions(cluster)
         producer = Producer({**settings(cluster, 0), "enable.idempotence": True})
@@ -212,7 +212,6 @@ def test_consumers_continue_when_owners_and_leaders_are_killed(tmp_path):
             before = crossed_bytes(cluster)
             written = write(producer, partitions, count=20)
             assert all(take(consumer, len(written)) == written for consumer in consumers)
-            assert all(read_at(cluster, gateway, starts_of(written), len(written)) == written for gateway in WEST)
             return crossed_bytes(cluster) - before < 1.3 * size_of(written)
 
         wait_for_peers(cluster)

@@ -136,7 +136,8 @@ class FeedLog(Log):
 
     def __init__(self):
         super().__init__()
-        self.publisher = Publisher(self.update, Pace(RoundLimits(length_ms_max=0.0), SystemClock(), lambda: 0.0), 100)
+        pace = Pace(RoundLimits(length_ms_max=0.0), SystemClock(), lambda: 0.0)
+        self.publisher = Publisher(self.update, pace, 100, pace.allowed_gap_s)
 
     def append(self, partition, *batches):
         super().append(partition, *batches)

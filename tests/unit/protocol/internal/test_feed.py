@@ -47,7 +47,7 @@ def any_poll(rng):
 
 
 def any_updates(rng, sizes):
-    response = Updates(rng.choice([OK, LOST, DECLINED]), number(rng, 32))
+    response = Updates(rng.choice([OK, LOST, DECLINED]), number(rng, 64), number(rng, 16))
     for _ in range(rng.randrange(4)):
         update = Update(any_key(rng), number(rng, 31) - 1, *(number(rng, 63) - 1 for _ in range(3)))
         update.first_offset = number(rng, 63)
@@ -117,7 +117,7 @@ class Process:
     def __init__(self, cores=0.0, partitions_max=10, limits=None):
         self.clock, self.ends = LoopClock(), {KEY: 0, OTHER: 0}
         self.pace = Pace(limits or RoundLimits(), self.clock, lambda: cores * self.clock.monotonic())
-        self.publisher = Publisher(self._read, self.pace, partitions_max)
+        self.publisher = Publisher(self._read, self.pace, partitions_max, self.pace.allowed_gap_s)
 
     def _read(self, cursor, bytes_max):
         if cursor.key not in self.ends:
