@@ -251,10 +251,13 @@ def test_a_consumer_that_is_behind_reads_the_bucket_and_only_unflushed_records_c
         assert size_of(unflushed) < crossed_bytes(cluster) < 1.1 * size_of(unflushed)
 
 
-def followers(cluster, gateway=1):
-    """Return how many partitions of consumers follow a known tail of the gateway."""
+def tails(cluster, gateway):
     feeds = list(cluster.gateway(gateway)._server.services.fetches.feeds._feeds.values())
-    return sum(len(tail.followers) for feed in feeds for tail in list(feed.tails.values()) if tail.is_known)
+    return [tail for feed in feeds for tail in list(feed.tails.values()) if tail.is_known]
+
+
+def followers(cluster):
+    return sum(len(tail.followers) for tail in tails(cluster, 1))
 
 
 def subscribed_at_leaders(cluster):
@@ -354,13 +357,16 @@ def test_tails_do_not_show_open_or_aborted_transactions_to_read_committed(tmp_pa
 
 
 @pytest.mark.parametrize(("wal_url", "crossings"), [(None, 1), ("object:?interval_ms=20", 0)])
-def test_share_groups_read_like_other_consumers(tmp_path, wal_url, crossings):
-    with two_zones(tmp_path, wal_url) as cluster:
-        partitions = eastern_partitions(cluster)
-        written = write(Producer(settings(cluster, 0)), partitions, count=10)
+def test_share_groups_at_the_end_read_like_other_consumers(tmp_path, wal_url, crossings):
+    limits = Limits(gateway=replace(Limits().gateway, plan_s_max=600.0, peer_silence_s_max=600.0))
+    with two_zones(tmp_path, wal_url, limits=limits) as cluster:
+        partitions, members = eastern_partitions(cluster), []
         for gateway in WEST:
             configure(cluster, GROUP_RESOURCE, f"g{gateway}", {"share.auto.offset.reset": "earliest"})
-            member = ShareMember(cluster.addresses[gateway], f"g{gateway}", TOPIC).join()
+            members.append(ShareMember(cluster.addresses[gateway], f"g{gateway}", TOPIC).join())
+            until(lambda: not members[-1].fetch() and len(tails(cluster, gateway)) == 8, "the member waits")  # noqa: B023
+        written = write(Producer(settings(cluster, 0)), partitions, count=10)
+        for member in members:
             found = {}
             while len(found) < len(written):
                 found |= {(partition, offset): value for partition, offset, _, value in member.fetch()}
