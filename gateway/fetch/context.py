@@ -49,7 +49,7 @@ class FetchServices:
         self.response_budget = Budget(limits.fetch_total_bytes_max)
         """The memory budget for records being read from the bucket, and for responses that clients have not read
         yet."""
-        self.feeds = Feeds(FeedSources(leaders, peers, store_url, limits.peer_pause_s), limits, rng)
+        self.feeds = Feeds(FeedSources(leaders, peers, store_url, limits), limits, rng)
         self.alarms = Alarms()
         self.subscribed_partitions = 0
         self._last_number = 0

@@ -2,8 +2,8 @@
 
 - Normally the gateway polls the leader.
 - If records would cross zones on a socket, only one gateway of the zone does so, and the others poll that *owner*. This
-  is not needed with a relay, nor with an object WAL, whose feed has read plans. If the owner fails or declines, a
-  gateway polls the leader itself for a while.
+  is not needed with a relay, nor with an object WAL, whose feed has read plans. If the owner fails, declines or is
+  late, a gateway polls the leader itself for a while.
 - A leader declines if it runs an earlier release, or is at ``leader.subscribed_partitions_max``. For a while, each poll
   is then a Fetch for the offsets of all tails, and consumers fetch their own records.
 """
@@ -21,9 +21,10 @@ from raylog.gateway.leaders.zone_traffic import node_zone
 from raylog.gateway.zone_cache.frames import Kind
 from raylog.gateway.zone_cache.peers import ZonePeers
 from raylog.model.crossings import Cause
-from raylog.model.errors import InvalidError
+from raylog.model.errors import InvalidError, RetryError
 from raylog.model.features import RELAY_SINCE
 from raylog.model.ids import LeaderId
+from raylog.model.limits.gateway import GatewayLimits
 from raylog.model.routing import GatewayEndpoint, TopicRoute
 from raylog.model.runtime.buffers import Buffer
 from raylog.model.settings.zone_prices import zone_prices
@@ -42,11 +43,11 @@ _LEADER: Final = struct.Struct(">i")
 
 
 class FeedSources:
-    def __init__(self, leaders: Leaders, peers: ZonePeers, store_url: str, peer_pause_s: float) -> None:
+    def __init__(self, leaders: Leaders, peers: ZonePeers, store_url: str, limits: GatewayLimits) -> None:
         self.leaders = leaders
         self.peers = peers
         self.pace = leaders.pace
-        self.peer_pause_s = peer_pause_s
+        self.limits = limits
         self.direct_until_s: dict[LeaderId, float] = {}
         self.full_until_s: dict[LeaderId, float] = {}
         self._store_url = store_url
@@ -121,9 +122,9 @@ class Source:
         if self.peer is not None:
             body = [_LEADER.pack(self._leader_id) + poll.encode()]
             timeout_s = poll.wait_ms / 1000 + 2 * RESPONSE_GRACE_S  # the owner's own poll ends first
-            return cast(
-                "asyncio.Future[Buffer]", self._sources.peers.ask(self.peer, Kind.FEED, body, timeout_s=timeout_s)
-            )
+            response = self._sources.peers.ask(self.peer, Kind.FEED, body, timeout_s=timeout_s)
+            _fail_after(response, poll.wait_ms / 1000 + self._sources.limits.peer_silence_s_max)
+            return cast("asyncio.Future[Buffer]", response)
         request = RawFetch(0, 0, 0, read_committed=False)
         request.poll = poll.encode()
         return self._ask_leader(request, poll.wait_ms)
@@ -139,7 +140,7 @@ class Source:
     def failed(self, *, is_declined: bool) -> None:
         sources = self._sources
         if self.peer is not None:
-            sources.direct_until_s[self._leader_id] = sources.pace.clock.monotonic() + sources.peer_pause_s
+            sources.direct_until_s[self._leader_id] = sources.pace.clock.monotonic() + sources.limits.peer_pause_s
         elif is_declined:
             sources.full_until_s[self._leader_id] = sources.pace.clock.monotonic() + _DECLINED_S
 
@@ -173,6 +174,17 @@ class FullFetches(Source):
 
     def pause_s(self, tails: int) -> float:
         return _FULL_PAUSE_S + _FULL_PAUSE_PER_TAIL_S * tails
+
+
+def _fail_after(response: asyncio.Future[memoryview], wait_s: float) -> None:
+    """Give up on an owner that may have lost its way to the leader. A timeout would also close its connection."""
+
+    def fail() -> None:
+        if not response.done():
+            response.set_exception(RetryError("The gateway that passes the feed on did not respond in time."))
+
+    timer = response.get_loop().call_later(wait_s, fail)
+    response.add_done_callback(lambda _: timer.cancel())
 
 
 def decode_passed_poll(body: memoryview) -> tuple[LeaderId, Poll]:
