@@ -3,6 +3,7 @@
 import itertools
 from contextlib import ExitStack, closing
 from dataclasses import replace
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -129,9 +130,8 @@ def test_records_that_bypass_the_wal_reach_a_waiting_consumer(anywhere, connect)
     reader, writer = connect(anywhere)
     parts = reader.leader_parts()
     for offset, is_on in enumerate([True, True, False]):
-        reader.in_cluster(
-            lambda: (parts._wal.set_bypass(is_on=is_on), parts.flush.flusher.set_low_latency(is_on=is_on))
-        )  # noqa: B023
+        for switch in (parts._wal.set_bypass, parts.flush.flusher.set_low_latency):
+            reader.in_cluster(partial(switch, is_on=is_on))
         reader.send_fetch({0: offset})
         writer.produce(value := bytes([offset]) * 20_000)
         assert values_in(reader.fetched()[0]) == {offset: value}

@@ -109,7 +109,7 @@ def request_frame(version, by_topic, isolation_level=0):
 
 
 @given(VERSIONS, st.lists(st.lists(WANTED, min_size=1, max_size=3), max_size=2), st.integers(0, 1))
-def test_a_request_keeps_all_but_the_followers_fields_on_the_way_to_a_leader(version, by_topic, isolation_level):
+def test_a_request_keeps_all_but_followers_fields_and_forgotten_topics_on_the_way_to_a_leader(version, by_topic, isolation_level):
     codec, frame = fetch_codec(version), request_frame(version, by_topic, isolation_level)
     request = codec.decode_request(frame, request_head(frame).body_start)
     positions = codec.decode_positions(request)
@@ -120,7 +120,9 @@ def test_a_request_keeps_all_but_the_followers_fields_on_the_way_to_a_leader(ver
     sent = b"".join(onward.encode_request(request, "é", 7))[4:]
     untagged = [[replace(part, replica_directory_id=None, log_start_offset=-1) for part in own] for own in by_topic]
     expected = request_frame(version, untagged, isolation_level)
-    assert read_request(sent, request_head(sent)) == read_request(expected, request_head(expected))
+    in_session = read_request(expected, request_head(expected))
+    assert read_request(sent, request_head(sent)) == replace(in_session, forgotten_topics_data=())
+    assert [number for _, number in request.forgotten] == ([-6, 7] * len(TOPICS) if version >= 7 else [])
 
 
 @pytest.mark.parametrize("version", [4, 7, 11, 12, 18])
