@@ -109,7 +109,9 @@ def request_frame(version, by_topic, isolation_level=0):
 
 
 @given(VERSIONS, st.lists(st.lists(WANTED, min_size=1, max_size=3), max_size=2), st.integers(0, 1))
-def test_a_request_keeps_all_but_followers_fields_and_forgotten_topics_on_the_way_to_a_leader(version, by_topic, isolation_level):
+def test_a_request_keeps_all_but_followers_fields_and_forgotten_topics_on_the_way_to_a_leader(
+    version, by_topic, isolation_level
+):
     codec, frame = fetch_codec(version), request_frame(version, by_topic, isolation_level)
     request = codec.decode_request(frame, request_head(frame).body_start)
     positions = codec.decode_positions(request)

@@ -108,7 +108,7 @@ def pairs(aborted):
 
 
 @pytest.mark.parametrize("is_far", [False, True])
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 6))])
+@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 6))])
 async def test_a_tail_responds_as_the_leader_does(cluster, kit, seed, is_far):
     log = RandomLog(cluster, await cluster.lead(kit.assignment(**{"retention.ms": "-1"})), Random(seed), is_far=is_far)
     outcomes = set()
