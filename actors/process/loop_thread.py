@@ -23,10 +23,12 @@ from typing import Any, TypeVar
 import uvloop
 
 from raylog.actors.process.lasting_errors import LastingError, report_error
+from raylog.actors.process.memory import keep_memory_small
 from raylog.actors.process.restarts import pause_before_restart
 from raylog.model.errors import FencedError
 from raylog.model.runtime.clock import SystemClock
 from raylog.model.runtime.logs import fields
+from raylog.model.runtime.tasks import start_background
 from raylog.model.runtime.unexpected import reporting
 
 EXIT_ORPHANED = 72
@@ -112,9 +114,10 @@ class LoopThread:
         began_s = clock.monotonic()
 
         async def guarded() -> None:
-            code = EXIT_FAILED
+            code, tidying = EXIT_FAILED, start_background(keep_memory_small(clock))
             try:
                 await life
+                tidying.cancel()
                 return
             except FencedError as error:
                 log.warning("fenced: another process has taken over, exiting", extra=fields(reason=error))

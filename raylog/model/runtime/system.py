@@ -73,6 +73,7 @@ def _linux_function(name: str, *argument_types: Any, result_type: Any = ctypes.c
 
 _int, _offset, _IoVector = ctypes.c_int, ctypes.c_int64, ctypes.c_size_t * 2
 _fallocate: Final = _linux_function("fallocate", _int, _int, _offset, _offset)
+_malloc_trim: Final = _linux_function("malloc_trim", ctypes.c_size_t)
 _memfd_create: Final = _linux_function("memfd_create", ctypes.c_char_p, ctypes.c_uint)
 _prctl: Final = _linux_function("prctl", _int, ctypes.c_char_p)
 _preadv2: Final = _linux_function("preadv2", _int, _IoVector, _int, _offset, _int, result_type=ctypes.c_ssize_t)
@@ -453,6 +454,12 @@ def has_environment_variable(pid: int, name: str, value: str) -> bool:
     with suppress(psutil.Error, OSError):
         return bool(psutil.Process(pid).environ().get(name) == value)
     return False
+
+
+def release_free_memory() -> None:
+    """Return malloc's free pages to the system. Does nothing without glibc."""
+    with suppress(OSError):
+        _malloc_trim(0)
 
 
 def prefer_for_oom_kill() -> None:
