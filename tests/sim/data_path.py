@@ -11,7 +11,7 @@ SEEDS_MIN = 200
 PATTERNS = (
     *(f"gateway/{name}/*.py" for name in ("producers", "uploads", "redirects", "leaders", "fetch", "zone_cache")),
     *(f"raylog/leader/{name}/*.py" for name in ("requests", "write", "flush", "log", "read")),
-    "raylog/protocol/internal/writes.py",
+    *(f"raylog/protocol/internal/{name}.py" for name in ("feed", "publisher", "writes")),
     "raylog/protocol/produce_results.py",
     "raylog/protocol/relay/*.py",
     "raylog/storage/wals/*.py",

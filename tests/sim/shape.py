@@ -508,12 +508,15 @@ def _with_subscribers(shape: Shape, rng: Random) -> Shape:
 
 
 def with_drawn_subscriptions(base: Limits, rng: Random) -> Limits:
-    """Vary how long a gateway trusts a leader's response, and leave some consumers without a subscription."""
+    """Vary how long a gateway trusts a leader's response, and leave some consumers or gateways without a
+    subscription. Some tails have room for a few batches, or for none."""
     gateway, leader = replace(base.gateway, plan_s_max=rng.choice((0.4, 1.0))), base.leader
     if rng.random() < 0.2:
         gateway = replace(gateway, subscribed_partitions_max=rng.choice((3, 20, 30)))
     if rng.random() < 0.3:
         leader = replace(leader, subscribed_partitions_max=rng.choice((1, 4, 8)))
+    if rng.random() < 0.25:
+        gateway = replace(gateway, tail_copies_bytes=rng.choice((0, 1_500, 6_000)))
     return replace(base, gateway=gateway, leader=leader)
 
 

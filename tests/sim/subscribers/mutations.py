@@ -5,13 +5,15 @@ from contextlib import AbstractContextManager
 from typing import Any
 from unittest.mock import patch
 
-from raylog.gateway.fetch.leader_feed import LeaderFeed
+from raylog.gateway.fetch.feed import Feed
+from raylog.gateway.fetch.feed_sources import FullFetches
+from raylog.gateway.fetch.leader_reads import LeaderReads
 from raylog.gateway.fetch.sessions import FetchSessions
 from raylog.gateway.fetch.subscribed import Subscribed
 from raylog.gateway.fetch.subscription import Subscription
 from raylog.leader.partitions.hosted import HostedPartition
 from raylog.leader.read.fetch import Fetcher
-from raylog.leader.read.subscriptions import Subscriptions
+from raylog.protocol.internal.publisher import Publisher
 from tests.sim.detection.mutation import mutation
 from tests.sim.shape import Shape
 
@@ -28,12 +30,12 @@ def _without(owner: type, method: str) -> AbstractContextManager[object]:
 
 
 def _unmarked(method: str, applies: Callable[..., bool]) -> AbstractContextManager[object]:
-    """Make a method of the Fetcher skip the subscriptions, for the arguments that ``applies`` selects."""
+    """Make a method of the Fetcher skip the feed, for the arguments that ``applies`` selects."""
     right = getattr(Fetcher, method)
 
     def wrong(self: Fetcher, hosted: HostedPartition, *sizes: int) -> None:
         if applies(hosted, *sizes):
-            with patch.object(Subscriptions, "mark_ready", lambda *_: ()):
+            with _without(Publisher, "changed"):
                 right(self, hosted, *sizes)
         else:
             right(self, hosted, *sizes)
@@ -67,19 +69,22 @@ def leaving_its_leader_marks_a_partition_ready() -> Iterator[None]:
         yield
 
 
-@mutation(anomaly="^stale error: .* a full fetch has fenced_leader_epoch", directed="subscribers", needs=_has_phase)
-def a_new_leader_epoch_reaches_quiet_partitions() -> Iterator[None]:
-    """After a leader's restart, a gateway does not resubscribe quiet partitions that have a leader epoch."""
-    right = LeaderFeed._take_changes
+@mutation(anomaly="^lost wake-up: a poll waits", directed="subscribers")
+def a_change_ends_the_standing_poll() -> Iterator[None]:
+    with _without(Publisher, "publish"):
+        yield
 
-    def take_changes(self: LeaderFeed, request: Any) -> list[Subscribed]:
-        def is_skipped(entry: Subscribed) -> bool:
-            at, last = entry.position, entry.last
-            return at.current_leader_epoch >= 0 and last is not None and last.high_watermark == at.fetch_offset
 
-        return [entry for entry in right(self, request) if not (self._epoch == 1 and is_skipped(entry))]
+@mutation(anomaly=f"{_STALLED}|^stale error", directed="subscribers", needs=_has_phase)
+def a_failed_poll_ends_the_tails() -> Iterator[None]:
+    """The feed forgets its tails, but their consumers continue to follow them."""
+    right = Feed._start_over
 
-    with patch.object(LeaderFeed, "_take_changes", take_changes):
+    def start_over(self: Feed) -> None:
+        self.tails = {}
+        right(self)
+
+    with patch.object(Feed, "_start_over", start_over):
         yield
 
 
@@ -103,7 +108,7 @@ def subscriptions_follow_deletions() -> Iterator[None]:
 
 @mutation(anomaly=_STALLED, directed="subscribers", needs=_has_phase)
 def a_partition_stays_due_until_the_client_has_read_it() -> Iterator[None]:
-    with _without(LeaderFeed, "_keep_due"):
+    with _without(LeaderReads, "_keep_due"):
         yield
 
 
@@ -135,22 +140,21 @@ def reordered_partitions_are_compared_one_by_one() -> Iterator[None]:
         yield
 
 
-@mutation(anomaly="^memory: a leader watches", directed="subscribers")
+@mutation(anomaly="^memory: a publisher watches", directed="subscribers")
 def a_leader_limits_its_subscriptions() -> Iterator[None]:
-    with patch.object(Subscriptions, "_has_room", lambda *_: True):
+    with _without(Publisher, "_is_over_limit"):
         yield
 
 
 @mutation(anomaly=_STALLED, directed="subscribers", needs=_has_phase)
 def a_leader_without_subscriptions_gets_full_fetches() -> Iterator[None]:
-    """After the first full fetch, the gateway again names only the partitions that are due."""
-    right = LeaderFeed._take_all
+    """A full fetch names only the partitions whose offsets the gateway does not know yet."""
+    right = FullFetches.send
 
-    def take_all(self: LeaderFeed) -> list[Subscribed]:
-        due = self._due
-        return [entry for entry in right(self) if entry in due or entry.last_s is None]
+    def send(self: FullFetches, poll: Any, tails: dict[Any, Any]) -> Any:
+        return right(self, poll, {key: tail for key, tail in tails.items() if not tail.is_known})
 
-    with patch.object(LeaderFeed, "_take_all", take_all):
+    with patch.object(FullFetches, "send", send):
         yield
 
 

@@ -10,11 +10,14 @@ from tests.sim.subscribers.phase import run_quiet_phase
 
 def subscribers_shape(seed: str) -> Shape:
     rng = Random(f"{seed}/shape")
+    has_zones = rng.random() < 0.5
     return Shape(
-        has_zones=rng.random() < 0.5,
+        has_zones=has_zones,
         wal_classes=rng.choice((("file",), ("object",), ("file", "object"))),
         produce_path="leader",
         limits=with_drawn_subscriptions(limits(garbage_interval_s=30.0), rng),
+        gateways_per_node=rng.choice((1, 2)) if has_zones else 1,
+        busy_period_s=rng.choice((None, 3.0)),
     )
 
 
