@@ -13,7 +13,7 @@ _STARTS_AT_S: Final = 1_000.0
 class Handle:
     """A scheduled callback. It is cheaper than asyncio's handles, of which a run would create millions."""
 
-    __slots__ = ("args", "callback", "context", "is_cancelled", "when")
+    __slots__ = ("_when", "args", "callback", "context", "is_cancelled")
     _source_traceback = None
 
     def __init__(self, callback: Any, args: tuple[Any, ...], context: contextvars.Context | None, when: float) -> None:
@@ -21,7 +21,10 @@ class Handle:
         self.args = args
         self.context = contextvars.copy_context() if context is None else context
         self.is_cancelled = False
-        self.when = when
+        self._when = when
+
+    def when(self) -> float:
+        return self._when
 
     def cancel(self) -> None:
         """Release the callback's references. The loop skips it when it is due."""
