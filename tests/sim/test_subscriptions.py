@@ -9,14 +9,15 @@ from random import Random
 import pytest
 from kio.schema.errors import ErrorCode
 
-from raylog.gateway.fetch import leader_feed, subscription
+from raylog.gateway.fetch import feed, feed_sources, leader_reads, subscription
 from raylog.gateway.leaders.leader_channel import LeaderChannel
 from raylog.leader.leadership.leadership import Leadership
 from raylog.leader.partitions.hosted import HostedPartition
-from raylog.leader.read import subscriptions
+from raylog.leader.read.feed import LeaderFeed
 from raylog.leader.read.fetch import Fetcher
 from raylog.protocol.batches.batch import TRANSACTIONAL, headers
-from raylog.protocol.fetch_codec import FetchCodec
+from raylog.protocol.fetch_codec import FetchCodec, FetchResults
+from raylog.protocol.internal import publisher
 from raylog.protocol.values import ms
 from tests.sim import kafka, network
 from tests.sim.access_denied import table_of
@@ -34,6 +35,7 @@ from tests.sim.transactions import FIND_COORDINATOR, NEW
 FETCH = Api(1, 12)
 PARTITIONS = 40
 POLL_PARTITIONS = 6
+TAIL_UNUSED_S_MAX = 4 * SHAPE.limits.gateway.plan_s_max
 both_clients = pytest.mark.parametrize("has_session", [False, True])
 
 
@@ -92,19 +94,22 @@ class World:
         self.leaders = leaders
         self.work = Counter()
         self.fetchers = set()
+        self.poll_connections = {}
         self.visits_max = 0
         self.cluster = self.client = None
         self._monkeypatch = monkeypatch
-        for module in (leader_feed, subscriptions):
-            monkeypatch.setattr(module, "POLL_PARTITIONS_MAX", POLL_PARTITIONS)
+        monkeypatch.setattr(feed, "CHANGES_MAX", POLL_PARTITIONS)
+        monkeypatch.setattr(leader_reads, "ASKED_PARTITIONS_MAX", POLL_PARTITIONS)
         monkeypatch.setattr(subscription, "_STEP", 7)
         monkeypatch.setattr(network, "_DELAY_S_SELDOM", 0.0)
-        self.count("polls", Fetcher, "serve")
+        self.count("fetches", Fetcher, "serve")
         self.count("visited", Fetcher, "_result")
+        self.count("published", LeaderFeed, "_read")
         self.count("decoded", FetchCodec, "decode_position")
         self.count("encoded", FetchCodec, "before_records")
         self.count("routed", subscription.Subscription, "_route")
         self._observe(Fetcher, "_respond", self._responding)
+        self._observe(LeaderFeed, "serve", self._polled)
 
     def _observe(self, owner, method, observer):
         original = getattr(owner, method)
@@ -117,9 +122,14 @@ class World:
         self.fetchers.add(fetcher)
         self.visits_max = max(self.visits_max, len(found.results))
 
+    def _polled(self, leader_feed, call):
+        self.work.update(["polls"])
+        self.poll_connections[leader_feed] = call.connection
+        self.visits_max = max(self.visits_max, len(call.request.changes))
+
     @property
     def watched(self):
-        return sum(fetcher._subscriptions.partitions for fetcher in self.fetchers)
+        return sum(fetcher.feed.publisher.partitions for fetcher in self.fetchers)
 
     async def start(self, cluster):
         self.cluster = cluster
@@ -133,12 +143,6 @@ class World:
         assert await consumer.fetch(wait_ms=100) == []
         assert len(self.fetchers) == self.leaders
         return consumer
-
-    async def lookout(self):
-        """Start an idle consumer, beside which the polls of later ones park. Return its task."""
-        task = asyncio.ensure_future((await self.consumer()).idle(1_000))
-        await asyncio.sleep(1.2)
-        return task
 
     async def write(self, *partitions):
         connection, batch = await self.client.connection(), kafka.batch_of(["x"], 0)
@@ -183,8 +187,9 @@ async def test_a_record_costs_nothing_for_the_quiet_partitions(world, has_sessio
     world.work.clear()
     for partition in range(10):
         await world.deliver(consumer, partition)
-    assert world.work["decoded"] == 2 * 9, "each new position, in the gateway and in its leader"
-    assert world.work["visited"] <= 20 and world.work["encoded"] <= 60
+    assert world.work["decoded"] == 9, "each new position, only in the gateway"
+    assert (world.work["published"], world.work["fetches"]) == (10, 0)
+    assert world.work["encoded"] <= 60
     assert world.work["polls"] <= 10 + world.leaders
 
 
@@ -193,11 +198,12 @@ async def test_a_record_costs_nothing_for_the_quiet_partitions(world, has_sessio
 @simulated
 async def test_idle_consumers_together_poll_a_leader_as_often_as_one(world, has_session):
     consumers = [await world.consumer(has_session) for _ in range(5)]
-    for _ in range(2):  # the second time, the consumer that has polled for all is gone
+    for _ in range(2):  # the second time, the consumer that has started the feed is gone
         await asyncio.gather(*[each.idle(4) for each in consumers])
         world.work.clear()
         await asyncio.gather(*[each.idle(6) for each in consumers])
         assert 5 * world.leaders <= world.work["polls"] <= 7 * world.leaders
+        assert not world.work["fetches"]
         consumers.pop(0).connection.abort()
     await world.deliver(consumers[-1], 7)
 
@@ -206,8 +212,6 @@ async def test_idle_consumers_together_poll_a_leader_as_often_as_one(world, has_
 @pytest.mark.parametrize("idle_fetches", [0, 3])
 @simulated
 async def test_an_idle_consumer_learns_of_a_new_log_start(world, idle_fetches):
-    """Without idle fetches, the log start moves while the leader does not watch the partition."""
-    await world.lookout()
     consumer = await world.consumer()
     await world.deliver(consumer, 0)
     await consumer.idle(idle_fetches)
@@ -221,7 +225,6 @@ async def test_an_idle_consumer_learns_of_a_new_log_start(world, idle_fetches):
 async def test_an_open_transaction_reaches_an_idle_consumers_high_watermark(world):
     client, name = world.client, {"transactional_id": "x"}
     await client.ask(FIND_COORDINATOR, "FindCoordinator", key="x", key_type=1)
-    await world.lookout()
     consumer = await world.consumer()
     consumer.isolation_level = 1
     await consumer.idle(4)
@@ -237,8 +240,7 @@ async def test_an_open_transaction_reaches_an_idle_consumers_high_watermark(worl
 
 @pytest.mark.long
 @simulated
-async def test_a_parked_poll_does_not_make_its_node_look_unreachable(world):
-    await world.lookout()
+async def test_a_standing_poll_does_not_make_its_node_look_unreachable(world):
     consumer = await world.consumer()
     await consumer.idle(2)
     suspicions, is_waiting = [], LeaderChannel.is_waiting
@@ -249,8 +251,7 @@ async def test_a_parked_poll_does_not_make_its_node_look_unreachable(world):
 
 @pytest.mark.long
 @simulated
-async def test_a_parked_poll_does_not_hide_a_leader_that_hangs(world):
-    await world.lookout()
+async def test_a_standing_poll_does_not_hide_a_leader_that_hangs(world):
     consumer = await world.consumer()
     await consumer.idle(3)
     for leader in world.cluster.leaders.values():
@@ -269,7 +270,7 @@ async def test_a_leader_serves_a_large_fetch_in_small_steps(world, has_session):
     await world.write(*range(PARTITIONS))
     assert sorted(await consumer.fetch(wait_ms=0)) == list(range(PARTITIONS))
     assert await consumer.fetch() == []
-    assert world.visits_max <= 2 * POLL_PARTITIONS
+    assert world.visits_max == POLL_PARTITIONS
 
 
 @pytest.mark.long
@@ -279,7 +280,7 @@ async def test_another_topics_routes_cost_a_subscription_nothing(world):
     world.work.clear()
     assert await kafka.create_topic(world.client, "other", 3, {}) is ErrorCode.none
     await world.deliver(consumer, 5)
-    assert (world.work["routed"], world.work["visited"]) == (0, 1)
+    assert (world.work["routed"], world.work["visited"], world.work["published"]) == (0, 0, 1)
 
 
 @pytest.mark.long
@@ -309,14 +310,30 @@ async def test_a_fetch_returns_as_soon_as_its_leaders_together_have_min_bytes(wo
 
 @pytest.mark.long
 @simulated
-async def test_a_paused_consumer_causes_no_polls_and_misses_nothing(world):
+async def test_a_paused_consumer_causes_only_heartbeats_and_misses_nothing(world):
     consumer = await world.consumer()
     await world.deliver(consumer, 0)
-    world.work.clear()
     await world.write(1, 2)
+    await asyncio.sleep(0.1)
+    world.work.clear()
     await asyncio.sleep(5)
-    assert not world.work["polls"]
+    assert world.work["polls"] <= 11 * world.leaders
+    assert not world.work["fetches"]
     assert await consumer.fetch() == [1, 2]
+
+
+@pytest.mark.long
+@simulated
+async def test_a_paused_consumers_busy_partition_leaves_the_feed(world):
+    consumer = await world.consumer()
+    for _ in range(2):  # first the consumer leaves the tail, and then the tail ends
+        world.work.clear()
+        for _ in range(20):
+            await world.write(0)
+            await asyncio.sleep(0.4)
+    assert not world.work["published"]
+    assert await consumer.fetch() == [0]
+    assert consumer.offsets[0] == 40
 
 
 @simulated
@@ -327,9 +344,11 @@ async def test_a_closed_connection_leaves_nothing_in_the_leaders(world):
     assert world.watched == PARTITIONS
     fetching.cancel()
     consumer.connection.abort()
-    await asyncio.sleep(0.1)
-    assert not world.watched
-    assert not any(fetcher._waits or fetcher._subscriptions._watchers for fetcher in world.fetchers)
+    await asyncio.sleep(TAIL_UNUSED_S_MAX)
+    world.work.clear()
+    await asyncio.sleep(publisher._UNUSED_S)
+    assert not world.watched and not world.work["polls"]
+    assert not any(each._waits or each.feed.publisher._subscribers for each in world.fetchers)
 
 
 @pytest.mark.long
@@ -338,42 +357,42 @@ async def test_a_subscription_is_rebuilt_after_the_connection_to_its_leader_brea
     consumer = await world.consumer()
     fetching = asyncio.ensure_future(consumer.fetch())
     await asyncio.sleep(0.05)
-    for fetcher in world.fetchers:
-        for connection in list(fetcher._subscriptions._by_connection):
-            connection.abort()
+    for connection in world.poll_connections.values():
+        connection.abort()
     await world.write(7)
     assert await fetching == [7]
-    await consumer.fetch()
+    await consumer.idle(round(2 * publisher._UNUSED_S) + 2)
     assert world.watched == PARTITIONS
+    await world.deliver(consumer, 8)
 
 
 @pytest.mark.long
 @simulated
-async def test_a_leader_drops_a_subscription_that_is_not_polled(world, monkeypatch):
-    monkeypatch.setattr(subscriptions, "_UNUSED_S", 3.0)
-    paused = await world.consumer()
-    await asyncio.sleep(4)
-    await world.consumer()
-    assert world.watched == PARTITIONS
+async def test_a_leader_drops_a_subscription_that_is_not_polled(world):
+    consumer, pause_s = await world.consumer(), publisher._UNUSED_S + 2
+    world.cluster.pause(world.cluster.gateways[0], pause_s)
+    await asyncio.sleep(pause_s - 1)
+    assert not world.watched
+    await asyncio.sleep(2)
     await world.write(3)
-    assert await paused.fetch() == [3]
+    assert await consumer.fetch() == [3]
+    await consumer.idle(1)
+    assert world.watched == PARTITIONS
 
 
 @pytest.mark.long
 @both_clients
 @simulated
 async def test_leaders_may_be_rolled_back_and_upgraded_under_a_consumer(world, monkeypatch, has_session):
-    consumer, serve = await world.consumer(has_session), Fetcher.serve
+    consumer, serve = await world.consumer(has_session), LeaderFeed.serve
 
-    def ignoring_sessions(fetcher, call):
-        call.request.body.session_epoch = -1
-        serve(fetcher, call)
+    def ignoring_the_tag(_, call):
+        call.respond(FetchResults())
 
-    monkeypatch.setattr(leader_feed, "_SUBSCRIBE_AGAIN_S", 5.0)
-    for release, watched in ((ignoring_sessions, 0), (serve, PARTITIONS)):
-        monkeypatch.setattr(Fetcher, "serve", release)
-        await asyncio.sleep(6)
-        assert await consumer.fetch() == []
+    monkeypatch.setattr(feed_sources, "_DECLINED_S", 5.0)
+    for release, watched in ((ignoring_the_tag, 0), (serve, PARTITIONS)):
+        monkeypatch.setattr(LeaderFeed, "serve", release)
+        await consumer.idle(round(2 * publisher._UNUSED_S) + 2)
         assert world.watched == watched
         for partition in (0, 1, 1, 39):
             await world.deliver(consumer, partition)
@@ -395,12 +414,13 @@ async def test_quiet_partitions_are_not_counted_as_load(world):
 @pytest.mark.parametrize("stays_busy", [False, True])
 @simulated
 async def test_a_consumer_that_is_behind_everywhere_gets_its_partitions_in_turn(world, has_session, stays_busy):
-    world._monkeypatch.setattr(leader_feed, "_SERVED_PARTITIONS_MAX", POLL_PARTITIONS)
+    world._monkeypatch.setattr(leader_reads, "_SERVED_PARTITIONS_MAX", POLL_PARTITIONS)
     await world.write(*range(PARTITIONS))
     consumer = Consumer(await world.client.connect(Connection), has_session)
     for _ in range(-(-PARTITIONS // (world.leaders * POLL_PARTITIONS))):
+        behind = {number for number, offset in consumer.offsets.items() if not offset}
         served = await consumer.fetch()
-        assert 0 < len(served) <= world.leaders * POLL_PARTITIONS
+        assert 0 < len(behind.intersection(served)) <= world.leaders * POLL_PARTITIONS, "the others come from tails"
         if stays_busy:
             await world.write(*served)
     assert all(consumer.offsets.values())
@@ -411,7 +431,7 @@ async def test_a_consumer_that_is_behind_everywhere_gets_its_partitions_in_turn(
 @both_clients
 @simulated
 async def test_a_partition_keeps_its_turn_when_the_bytes_run_out_first(world, has_session):
-    world._monkeypatch.setattr(leader_feed, "_SERVED_PARTITIONS_MAX", 2 * POLL_PARTITIONS)
+    world._monkeypatch.setattr(leader_reads, "_SERVED_PARTITIONS_MAX", 2 * POLL_PARTITIONS)
     await world.write(*range(PARTITIONS))
     consumer = Consumer(await world.client.connect(Connection), has_session)
     for _ in range(PARTITIONS + 1):
