@@ -19,6 +19,7 @@ from raylog.lab.history.checker import check
 from raylog.lab.history.history import History, Retention
 from raylog.leader.links.unexpected import REPLICATION_FAILED
 from raylog.model.errors import CorruptError
+from raylog.model.runtime.unexpected import is_expected
 from raylog.storage.checkpoint import NO_WRITER, Checkpoint, write_checkpoint
 from raylog.storage.keys import METADATA_PREFIX
 from tests.harness.clocks import LoopClock
@@ -58,6 +59,7 @@ RECOVERY_S_MAX = 90.0
 """After the last fault, every partition must accept writes and reads again within this time."""
 _ERASURE_S = 5.0
 """Time for two surveys and an order, so that the final read covers the copies."""
+_NEVER_LOGGED = (REPLICATION_FAILED, "a leader's feed is malformed")
 _START_S_MAX = 90.0
 _EXIT_S_MAX = 30.0
 _TROUBLE_S = (2.0, 2.0, 2.0, 2.0, 4.0, 10.0)
@@ -490,7 +492,7 @@ def logging_to(trace: Trace) -> Iterator[None]:
 
 
 class _LogToTrace(logging.Handler):
-    """Adds the roles' log messages to the trace."""
+    """Adds the roles' log messages to the trace. A programming error is an anomaly, even if the role continues."""
 
     def __init__(self, trace: Trace) -> None:
         super().__init__()
@@ -501,9 +503,8 @@ class _LogToTrace(logging.Handler):
         error = record.exc_info[1] if record.exc_info else None
         text = " ".join(f"{key}={value}" for key, value in values.items())
         self._trace.event("log", f"{record.getMessage()} {text}{f' {error!r}' if error else ''}")
-        if error is not None and (
-            Path(record.pathname).parent.name == "maintenance" or record.msg == REPLICATION_FAILED
-        ):
+        must_not_fail = Path(record.pathname).parent.name == "maintenance" or record.msg in _NEVER_LOGGED
+        if error is not None and (must_not_fail or not is_expected(error)):
             self._trace.errors.append(f"{record.getMessage()}: {error!r} {text}")
 
 
