@@ -54,6 +54,7 @@ from tests.sim.relay.scenarios import RELAY_SHAPE, relay_faults
 from tests.sim.run import RECOVERY_S_MAX, Run, amid_random_trouble, random_trouble
 from tests.sim.shape import EAGER_BALANCE, EAGER_BALANCE_CONFIGS, SPILLING_BYTES, Shape, limits
 from tests.sim.stall_scenarios import STALLED_SHAPE, STALLS_SHAPE, stalled_wal, stalls
+from tests.sim.subscribers.near_tails import near_tails, near_tails_shape
 from tests.sim.subscribers.scenarios import subscribers, subscribers_shape
 from tests.sim.table_scenarios import lagging_tables, table_shape
 from tests.sim.transaction_scenarios import TRANSACTIONS_SHAPE, UNDECIDED_SHAPE, abandoned_commits, undecided
@@ -441,6 +442,7 @@ SCENARIOS = {
     "abandoned_commits": (TRANSACTIONS_SHAPE, abandoned_commits),
     "recreated": (RECREATED_SHAPE, recreated),
     "subscribers": (subscribers_shape, subscribers),
+    "near_tails": (near_tails_shape, near_tails),
     "compacted": (COMPACTED_SHAPE, compacted),
     "lagging_tables": (table_shape, lagging_tables),
     "cleaned_together": (cleaning_shape, cleaned_together),

@@ -269,7 +269,7 @@ class Subscriber:
         assert offset < next_offset <= self._end(result), f"{subject}, with {Result.of(result)}"
         if self._quiet:
             assert batches[0].base_offset <= offset, subject
-            aborted = {each.producer_id for each in batches if _has_aborted_value(content, each)}
+            aborted = {each.producer_id for each in batches if has_aborted_value(content, each)}
             listed = {each.producer_id for each in result.aborted_transactions or ()}
             assert aborted <= listed or not self._is_committed, f"{subject}, without their aborted transaction"
         elif found := kafka.records_of(content, offset)[0]:
@@ -283,7 +283,7 @@ class Subscriber:
             self._world.odd(f"{anomaly} ({self._client.name})")
 
 
-def _has_aborted_value(content: bytes, header: Any) -> bool:
+def has_aborted_value(content: bytes, header: Any) -> bool:
     return any(record.value == ABORTED.encode() for record in decode_records(content, header))
 
 
