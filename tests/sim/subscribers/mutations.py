@@ -1,7 +1,7 @@
 """Guards of subscriptions and fetch sessions, as in ``tests.sim.mutations``."""
 
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, nullcontext
 from typing import Any
 from unittest.mock import patch
 
@@ -29,31 +29,38 @@ def _without(owner: type, method: str) -> AbstractContextManager[object]:
     return patch.object(owner, method, lambda *_: None)
 
 
-def _unmarked(method: str, applies: Callable[..., bool]) -> AbstractContextManager[object]:
-    """Make a method of the Fetcher skip the feed, for the arguments that ``applies`` selects."""
+def _unmarked(method: str, applies: Callable[[HostedPartition], bool]) -> AbstractContextManager[object]:
+    """Make a method of the Fetcher skip the feed, for the partitions that ``applies`` selects."""
     right = getattr(Fetcher, method)
 
-    def wrong(self: Fetcher, hosted: HostedPartition, *sizes: int) -> None:
-        if applies(hosted, *sizes):
-            with _without(Publisher, "changed"):
-                right(self, hosted, *sizes)
-        else:
-            right(self, hosted, *sizes)
+    def wrong(self: Fetcher, hosted: HostedPartition) -> None:
+        with _without(Publisher, "changed") if applies(hosted) else nullcontext():
+            right(self, hosted)
 
     return patch.object(Fetcher, method, wrong)
 
 
+def _is_unstable(hosted: HostedPartition) -> bool:
+    return hosted.core.last_stable_offset < hosted.core.high_watermark
+
+
 @mutation(anomaly=_LOST_WAKE_UP, directed="subscribers")
 def the_high_watermark_marks_a_partition_ready() -> Iterator[None]:
-    """Only an append that also advances the last stable offset does."""
-    with _unmarked("advanced", lambda _hosted, _size_bytes, stable_bytes: not stable_bytes):
+    """An append does not while a transaction is open."""
+    with _unmarked("advanced", _is_unstable):
         yield
 
 
 @mutation(anomaly=_LOST_WAKE_UP, directed="subscribers")
 def the_last_stable_offset_marks_a_partition_ready() -> Iterator[None]:
-    """The marker that ends a transaction does not."""
-    with _unmarked("advanced", lambda _hosted, size_bytes, stable_bytes: stable_bytes > size_bytes):
+    """The marker that ends the last open transaction does not."""
+    unstable: dict[HostedPartition, bool] = {}
+
+    def has_become_stable(hosted: HostedPartition) -> bool:
+        was_unstable, unstable[hosted] = unstable.get(hosted, False), _is_unstable(hosted)
+        return was_unstable and not unstable[hosted]
+
+    with _unmarked("advanced", has_become_stable):
         yield
 
 
