@@ -295,8 +295,10 @@ class LeaderReads:
         size_bytes = -1 if tail is None or not tail.is_known else tail.size_from(found.end_offset, read_committed)
         if tail is None or size_bytes < 0:
             self._drop(entry)
+            entry.last_s = None
             return False
         if entry.last is not None and tail.is_later_than(entry.last):
+            self._note_tail(entry, tail)
             found.response = None
             found.end_offset = max(found.end_offset, tail.end_offset(read_committed))
             self._add_found(entry, found, size_bytes)
