@@ -478,6 +478,7 @@ class SimCluster:
         if leader_id not in self.disks:
             rng = Random(f"{self._seed}/disk/{leader_id}")
             self.disks[leader_id] = SimDisk(self.loop, rng, self.trace, is_shared=self.shape.is_wal_shared)
+            self.disks[leader_id].latency_s = self.shape.wal_latency_s
             self.disks[leader_id].is_remote = self.shape.is_wal_remote
         self.disks[leader_id].lost_mounts = self.lost_mounts
         make = partial(roles.leader, process, leader_id, wal_class, self.disks[leader_id], is_replaced)

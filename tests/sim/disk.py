@@ -137,6 +137,8 @@ class SimDisk:
         self._depth = 0
         self.ambush: Callable[[Process], None] | None = None
         """Called with each process that takes over the WAL, just before it inspects the folder."""
+        self.latency_s = 0.0
+        """Added to the duration of all work."""
         self._slow_until = 0.0
         self._stalled_until = 0.0
         self.is_full = False
@@ -327,7 +329,7 @@ class _Work:
             result = self.call()
         except Exception as caught:  # noqa: BLE001  (passed to the caller, as a thread would do)
             error = caught
-        delay_s = self._disk.rng.uniform(*_WORK_S)
+        delay_s = self._disk.latency_s + self._disk.rng.uniform(*_WORK_S)
         self._disk.loop.call_later(delay_s, self._answer, result, error, context=self.process.context())
 
     def _answer(self, result: Any, error: Exception | None) -> None:

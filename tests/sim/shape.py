@@ -123,6 +123,8 @@ class Shape:
     wal_waiting_bytes_max: int = FileWalLimits().waiting_bytes_max
     """The limit of a file or zones WAL's write queue."""
     wal_commit_bytes_max: int = FileWalLimits().group_bytes_max
+    wal_latency_s: float = 0.0
+    """Added to each operation of a file WAL. Only a slow WAL allows long rounds."""
     is_wal_shared: bool = False
     """Whether the file WAL is on NFS."""
     is_wal_remote: bool = False
@@ -497,7 +499,8 @@ def _with_rounds(shape: Shape, rng: Random) -> Shape:
     if rng.random() >= 0.4:
         return shape
     rounds = RoundLimits(length_ms_max=rng.choice((10.0, 60.0)))
-    return replace(shape, busy_period_s=rng.choice((3.0, 10.0)), limits=replace(shape.limits, rounds=rounds))
+    shape = replace(shape, busy_period_s=rng.choice((3.0, 10.0)), limits=replace(shape.limits, rounds=rounds))
+    return replace(shape, wal_latency_s=rng.choice((0.0, 0.006)))
 
 
 def _with_subscribers(shape: Shape, rng: Random) -> Shape:

@@ -4,6 +4,7 @@ import asyncio
 from collections import Counter
 from dataclasses import replace
 from functools import wraps
+from math import inf
 from random import Random
 
 import pytest
@@ -50,8 +51,8 @@ class Consumer:
         self._sent = {}
         self._session = {"session_id": 0, "session_epoch": 0 if has_session else -1}
 
-    async def fetch(self, *, wait_ms=2_000, min_bytes=1, max_bytes=1 << 20):
-        """Return the partitions that have records."""
+    async def exchange(self, *, wait_ms=2_000, min_bytes=1, max_bytes=1 << 20):
+        """Return the results by partition, without advancing."""
         wanted = tuple(
             part_of(FETCH, "FetchPartition", partition=number, fetch_offset=offset, partition_max_bytes=1 << 20)
             for number, offset in self.offsets.items()
@@ -69,7 +70,7 @@ class Consumer:
             **self._session,
         )
         results = [each for topic in response.responses for each in topic.partitions]
-        assert not any(each.error_code for each in (response, *results))
+        assert not response.error_code
         if response.session_id:
             self._sent = dict(self.offsets)
             self._session = {"session_id": response.session_id, "session_epoch": self._session["session_epoch"] + 1}
@@ -77,7 +78,13 @@ class Consumer:
             assert [each.partition_index for each in results] == list(self.offsets)
             first = next(iter(self.offsets))
             self.offsets[first] = self.offsets.pop(first)
+        return {each.partition_index: each for each in results}
+
+    async def fetch(self, **limits):
+        """Return the partitions that have records."""
+        results = (await self.exchange(**limits)).values()
         for each in results:
+            assert not each.error_code
             self.told[each.partition_index] = each
             for header in headers(each.records):
                 assert header.base_offset == self.offsets[each.partition_index]
@@ -236,6 +243,26 @@ async def test_an_open_transaction_reaches_an_idle_consumers_high_watermark(worl
     await client.ask(NEW.produce, "Produce", acks=-1, timeout=ms(3_000), topic_data=topics, **name)
     assert await consumer.fetch(wait_ms=500) == []
     assert (consumer.told[0].last_stable_offset, consumer.told[0].high_watermark) == (0, 1)
+
+
+@pytest.mark.long
+@simulated
+async def test_an_end_offset_does_not_go_back_when_a_tail_is_evicted_during_a_fetch(world):
+    """The fetch synchronises the feed, and then asks the leader because another partition's log start has moved."""
+    consumer = await world.consumer(has_session=False)
+    for partition in (0, 1):
+        await world.deliver(consumer, partition)
+    consumer.offsets |= {0: 0, 1: 0}
+    world._monkeypatch.setattr(publisher.Publisher, "publish", lambda _: None)
+    assert await kafka.delete_records(world.client, Part("t", 1), 1) == (ErrorCode.none, 1)
+    await world.write(0)
+    world.client._connection = consumer.connection
+    assert await kafka.list_offset(world.client, Part("t", 0), kafka.LATEST) == (ErrorCode.none, 2)
+    feeds = world.cluster.gateways[0].role._server.services.fetches.feeds
+    world._observe(Fetcher, "serve", lambda *_: feeds.evict(inf))
+    results = await consumer.exchange(wait_ms=500)
+    assert results[1].error_code is ErrorCode.offset_out_of_range
+    assert results[0].high_watermark == 2
 
 
 @pytest.mark.long

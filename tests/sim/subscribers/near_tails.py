@@ -1,8 +1,8 @@
 """Consumers that stay near the ends of busy partitions, where gateways serve them from the tails of a lagging feed.
 
-They seek back a little, reconnect, look up offsets and send wrong leader epochs. Meanwhile transactions abort, the log
-start comes close to the end, some batches are too large for the feed, and leaders move and restart. No role hangs, so a
-fetch at the end that does not wait must show everything that was acknowledged before it.
+They seek back a little, pause partitions, reconnect, look up offsets and send wrong leader epochs. Meanwhile
+transactions abort, the log start comes close to the end, some batches are too large for the feed, and leaders move and
+restart. No role hangs, so a fetch at the end that does not wait must show everything that was acknowledged before it.
 """
 
 import asyncio
@@ -25,7 +25,7 @@ from tests.sim.lasting.processors import Processor
 from tests.sim.loop import Process
 from tests.sim.nemesis import Nemesis
 from tests.sim.run import Run
-from tests.sim.shape import Shape, limits
+from tests.sim.shape import ALWAYS_BUSY_S, Shape, limits
 from tests.sim.subscribers.session import Position, Session
 from tests.sim.subscribers.subscriber import ABORTED, has_aborted_value
 from tests.sim.transactions import RETRIED, Lost
@@ -53,11 +53,12 @@ def near_tails_shape(seed: str) -> Shape:
         has_zones=has_zones,
         wal_classes=rng.choice((("file",), ("file",), ("object",))),
         produce_path=rng.choice(("leader", "bucket")),
-        busy_period_s=3.0,
+        busy_period_s=rng.choice((3.0, ALWAYS_BUSY_S)),
+        wal_latency_s=0.01,
         limits=replace(
             base,
             leader=leader,
-            gateway=replace(base.gateway, tail_copies_bytes=rng.choice((12_000, _LARGE, _LARGE))),
+            gateway=replace(base.gateway, tail_copies_bytes=rng.choice((3_000, _LARGE, _LARGE))),
             rounds=RoundLimits(length_ms_max=rng.choice((10.0, 100.0, 100.0))),
         ),
     )
@@ -169,7 +170,7 @@ class _Reader:
         session, is_committed = Session(FETCH_BY_NAME, is_wanted=rng.random() < 0.5), rng.random() < 0.6
         while rng.random() < 0.97:
             part = rng.choice(_PARTS)
-            (step,) = rng.choices(("fetch", "append", "lookup", "seek", "epoch"), (6, 2, 2, 3, 1))
+            (step,) = rng.choices(("fetch", "append", "lookup", "seek", "epoch", "pause"), (6, 2, 2, 3, 1, 2))
             if step == "append":
                 await self._known.append(self._world, connection, part, ["own"])
             elif step == "lookup":
@@ -184,9 +185,10 @@ class _Reader:
                     max_bytes=rng.choice((100, _LARGE, _LARGE, _LARGE)),
                 )
                 for each in _PARTS
+                if (step, each) != ("pause", part)
             }
             await self._fetch(connection, session, positions, is_committed=is_committed)
-            await self._client.rest(rng.choice((0.0, 0.1)))
+            await self._client.rest(rng.choice((0.0, 0.0, 0.15)))
 
     async def _look_up(self, connection: Connection, part: Part) -> None:
         asked = part_of(LIST_OFFSETS, "ListOffsetsPartition", partition_index=part.index, timestamp=kafka.LATEST)
