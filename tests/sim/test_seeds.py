@@ -80,6 +80,7 @@ HAPPENED = {
     "relay_faults": {"ring-read": 30, "wal-read": 30, "pause": 6, "relayed": 3} | dict.fromkeys(FILE_FAULTS, 1),
     "recreated": {"delay": 3},
     "subscribers": {"incremental": 100, "full-fetch": 50, "quiet-append": 50, "tx-wrote": 3, "quiet-acl": 1, "move": 2},
+    "near_tails": {"near-read": 300, "tx-wrote": 60},
     "overtaking_moves": {"move": 9, "delay": 9},
     "pipelined": {"move": 6, "failure": 6},
     "busy_relay": {"table-waited": 3, "ring-read": 30, "wal-read": 3},
@@ -131,7 +132,7 @@ def test_nothing_is_lost_whatever_happens() -> None:
     outcomes = list(run_seeds(map(str, range(SEEDS))))
     seen = _events_of_sound(outcomes)
     assert 0.6 * sum(outcome.sent for outcome in outcomes) < sum(outcome.acknowledged for outcome in outcomes)
-    assert all(seen[what] >= 3 for what in (*TROUBLE, *TABLE_EVENTS, "upgraded")), seen
+    assert all(seen[what] >= 3 for what in (*TROUBLE, *TABLE_EVENTS, "upgraded", "feed-passed")), seen
     assert all(seen[what] for what in (*FILE_FAULTS, "ring-read", "wal-read", "relayed")), seen
 
 

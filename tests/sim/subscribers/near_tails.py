@@ -1,6 +1,6 @@
 """Consumers that stay near the ends of busy partitions, where gateways serve them from the tails of a lagging feed.
 
-They seek back a little, pause partitions, reconnect, look up offsets and send wrong leader epochs. Meanwhile
+They seek back a little, pause partitions, open new sessions, look up offsets and send wrong leader epochs. Meanwhile
 transactions abort, the log start comes close to the end, some batches are too large for the feed, and leaders move and
 restart. No role hangs, so a fetch at the end that does not wait must show everything that was acknowledged before it.
 """
@@ -168,6 +168,7 @@ class _Reader:
     async def _read_on(self, connection: Connection) -> None:
         rng, self._ends = self._rng, Counter()
         session, is_committed = Session(FETCH_BY_NAME, is_wanted=rng.random() < 0.5), rng.random() < 0.6
+        restlessness = rng.choice((0.0, 0.7))
         while rng.random() < 0.97:
             part = rng.choice(_PARTS)
             (step,) = rng.choices(("fetch", "append", "lookup", "seek", "epoch", "pause"), (6, 2, 2, 3, 1, 2))
@@ -177,6 +178,8 @@ class _Reader:
                 await self._look_up(connection, part)
             elif step == "seek":
                 self._offsets[part] = max(0, self._offsets[part] - rng.randint(1, 12))
+            if rng.random() < restlessness:
+                session.restart()
             positions = {
                 each: Position(
                     topic_id=None,
