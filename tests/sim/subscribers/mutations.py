@@ -155,11 +155,12 @@ def a_leader_limits_its_subscriptions() -> Iterator[None]:
 
 @mutation(anomaly=_STALLED, directed="subscribers", needs=_has_phase)
 def a_leader_without_subscriptions_gets_full_fetches() -> Iterator[None]:
-    """A full fetch names only the partitions whose offsets the gateway does not know yet."""
+    """A full fetch names the first partition, and those whose offsets the gateway does not know yet."""
     right = FullFetches.send
 
     def send(self: FullFetches, poll: Any, tails: dict[Any, Any]) -> Any:
-        return right(self, poll, {key: tail for key, tail in tails.items() if not tail.is_known})
+        first = next(iter(tails))
+        return right(self, poll, {key: tail for key, tail in tails.items() if key == first or not tail.is_known})
 
     with patch.object(FullFetches, "send", send):
         yield
