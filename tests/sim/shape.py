@@ -123,6 +123,8 @@ class Shape:
     wal_waiting_bytes_max: int = FileWalLimits().waiting_bytes_max
     """The limit of a file or zones WAL's write queue."""
     wal_commit_bytes_max: int = FileWalLimits().group_bytes_max
+    wal_latency_s: float = 0.0
+    """Added to each operation of a file WAL. Only a slow WAL allows long rounds."""
     is_wal_shared: bool = False
     """Whether the file WAL is on NFS."""
     is_wal_remote: bool = False
@@ -497,7 +499,8 @@ def _with_rounds(shape: Shape, rng: Random) -> Shape:
     if rng.random() >= 0.4:
         return shape
     rounds = RoundLimits(length_ms_max=rng.choice((10.0, 60.0)))
-    return replace(shape, busy_period_s=rng.choice((3.0, 10.0)), limits=replace(shape.limits, rounds=rounds))
+    shape = replace(shape, busy_period_s=rng.choice((3.0, 10.0)), limits=replace(shape.limits, rounds=rounds))
+    return replace(shape, wal_latency_s=rng.choice((0.0, 0.006)))
 
 
 def _with_subscribers(shape: Shape, rng: Random) -> Shape:
@@ -510,12 +513,15 @@ def _with_subscribers(shape: Shape, rng: Random) -> Shape:
 
 
 def with_drawn_subscriptions(base: Limits, rng: Random) -> Limits:
-    """Vary how long a gateway trusts a leader's response, and leave some consumers without a subscription."""
+    """Vary how long a gateway trusts a leader's response, and leave some consumers or gateways without a
+    subscription. Some tails have room for a few batches, or for none."""
     gateway, leader = replace(base.gateway, plan_s_max=rng.choice((0.4, 1.0))), base.leader
     if rng.random() < 0.2:
         gateway = replace(gateway, subscribed_partitions_max=rng.choice((3, 20, 30)))
     if rng.random() < 0.3:
         leader = replace(leader, subscribed_partitions_max=rng.choice((1, 4, 8)))
+    if rng.random() < 0.25:
+        gateway = replace(gateway, tail_copies_bytes=rng.choice((0, 1_500, 6_000)))
     return replace(base, gateway=gateway, leader=leader)
 
 
