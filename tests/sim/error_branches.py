@@ -21,6 +21,8 @@ from tests.ci.tree import ROOT
 PACKAGES = (
     "raylog.gateway",
     "raylog.leader",
+    "raylog.protocol.internal.feed",
+    "raylog.protocol.internal.publisher",
     "raylog.protocol.internal.writes",
     "raylog.protocol.produce_results",
     "raylog.protocol.relay",
