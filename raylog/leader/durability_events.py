@@ -9,7 +9,6 @@ Each case is handled in a single pass, in this order:
   batches leave the write buffer.
 """
 
-
 from raylog.leader.environment import Environment
 from raylog.leader.flush.flush_path import FlushPath
 from raylog.leader.flush.write_buffer import Cut
