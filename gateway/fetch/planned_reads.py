@@ -15,10 +15,11 @@
 """
 
 import asyncio
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
 from raylog.gateway.fetch.answers import PartitionResponse, PartitionResults, PlannedResponse, response_bytes
+from raylog.gateway.fetch.bounds import Bounds, select_batches
 from raylog.gateway.fetch.context import FetchContext
 from raylog.gateway.fetch.leader_requests import fetch_again, unreadable
 from raylog.gateway.fetch.subscribed import Subscribed
@@ -37,30 +38,6 @@ in full."""
 _BEHIND_OBJECTS: Final = 128
 _BEHIND_BYTES: Final = 32 << 20
 """A reader is *behind* if it lags the end of its log by more than this many objects or bytes."""
-
-
-class Bounds(NamedTuple):
-    """The offset and size limits for one partition's records in a Fetch response.
-
-    The response has whole batches, from the one that contains ``fetch_offset`` up to ``end_offset`` (exclusive).
-    """
-
-    fetch_offset: int
-    end_offset: int
-    limit_bytes: int
-    """The maximum size of the records, unless ``must_return_batch`` allows a larger first batch."""
-    must_return_batch: bool
-    """Whether the first batch must be returned regardless of its size."""
-
-
-class _Selected(NamedTuple):
-    """The batches selected from a run: their byte positions within the run, and their offsets."""
-
-    start: int
-    end: int
-    first_offset: int
-    last_offset: int
-    """Inclusive."""
 
 
 class _ManyBatchesError(Exception):
@@ -275,7 +252,7 @@ def assemble(found: Ranges, bounds: Bounds, data: list[list[memoryview]]) -> Rec
             continue
         must_return_batch = bounds.must_return_batch and not len(records)
         run = _joined(views)
-        given, is_cut_short = _cut(
+        given, is_cut_short = select_batches(
             headers(run), bounds._replace(limit_bytes=left_bytes, must_return_batch=must_return_batch)
         )
         if given is not None:
@@ -323,7 +300,7 @@ def _narrowed(cache: BlockCache, wanted: list[ObjectRange], bounds: Bounds) -> l
     if file is None:
         return None
     try:
-        given, is_cut_short = _cut(_headers_in(file), bounds)
+        given, is_cut_short = select_batches(_headers_in(file), bounds)
     except (OSError, CorruptError, _ManyBatchesError):
         return None  # fall back to reading the range, which reports any real error
     narrowed = []
@@ -406,26 +383,3 @@ def _wanted(plan: ReadPlan, bounds: Bounds) -> list[ObjectRange]:
             wanted[-1] = both
         is_after_whole = is_whole
     return wanted
-
-
-def _cut(run: Iterable[BatchHeader], bounds: Bounds) -> tuple[_Selected | None, bool]:
-    """Select the batches of a run that satisfy the offset and size limits in ``bounds``.
-
-    Return the selection (None if it is empty), and whether a limit excluded later batches of the run.
-    """
-    start = end = first_offset = last_offset = -1
-    is_cut_short = False
-    for header in run:
-        if header.last_offset < bounds.fetch_offset:
-            continue
-        if start < 0:
-            start = end = header.position
-            first_offset = header.base_offset
-        is_too_much = header.end - start > bounds.limit_bytes and not (
-            bounds.must_return_batch and header.position == start
-        )
-        if header.base_offset >= bounds.end_offset or is_too_much:
-            is_cut_short = True
-            break
-        end, last_offset = header.end, header.last_offset
-    return (None if start == end else _Selected(start, end, first_offset, last_offset)), is_cut_short

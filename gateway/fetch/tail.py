@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Final
 
 from raylog.gateway.fetch.answers import PartitionResponse, PlannedResponse
+from raylog.gateway.fetch.bounds import Bounds, select_batches
 from raylog.gateway.fetch.subscribed import Subscribed
 from raylog.model.runtime.buffers import Buffer, part_to_keep
 from raylog.protocol.batches.batch import headers
@@ -122,35 +123,31 @@ class Tail:
             return False
         if offset >= self.end_offset(read_committed):
             return True
-        if not self._pieces or offset < self._pieces[0].first_offset:
-            return False
+        pieces = self._pieces_from(offset)
         # A transaction may have been aborted before the offset, and its producer's later records would then be skipped.
-        piece = self._pieces[self._index(offset)]
-        return not (read_committed and piece.aborted and offset > piece.first_offset)
+        return bool(pieces) and not (read_committed and pieces[0].aborted and offset > pieces[0].first_offset)
 
     def size_from(self, offset: int, read_committed: bool) -> int:
         """Return about how many bytes can be read from an offset, or -1 if this tail does not have them all."""
         end_offset, size_bytes = self.end_offset(read_committed), 0
         if offset >= end_offset:
             return 0
-        if not self._pieces or offset < self._pieces[0].first_offset:
-            return -1
-        for piece in self._pieces[self._index(offset) :]:
+        pieces = self._pieces_from(offset)
+        for piece in pieces:
             if piece.first_offset < end_offset:
                 size_bytes += piece.size_bytes
                 piece.is_wanted = True
-        return size_bytes
+        return size_bytes if pieces else -1
 
     def ranges_from(self, offset: int) -> list[ObjectRange]:
-        pieces = self._pieces[self._index(offset) :] if self._pieces and self._pieces[0].first_offset <= offset else []
-        return [at for piece in pieces for at in piece.ranges if at.last_offset >= offset]
+        return [at for piece in self._pieces_from(offset) for at in piece.ranges if at.last_offset >= offset]
 
     def read(self, offset: int, read_committed: bool, max_bytes: int, must_return_batch: bool) -> PartitionResponse:
         """Return the response for a position that this tail can serve, within the limits of a leader's."""
         result, end_offset = self.offsets(read_committed), self.end_offset(read_committed)
         if offset >= end_offset or (max_bytes <= 0 and not must_return_batch):
             return result
-        pieces = self._pieces[self._index(offset) :]
+        pieces = self._pieces_from(offset)
         is_planned = bool(pieces[0].ranges)
         records, ranges, left_bytes, next_offset = RecordsParts(), list[ObjectRange](), max_bytes, offset
         for piece in pieces:
@@ -164,8 +161,10 @@ class Tail:
                 records.extend((piece.records,))
                 next_offset = piece.end_offset
             else:
-                must_return = must_return_batch and not len(records)
-                next_offset = _add_batches(records, piece, next_offset, end_offset, left_bytes, must_return)
+                bounds = Bounds(next_offset, end_offset, left_bytes, must_return_batch and not len(records))
+                if (selected := select_batches(headers(piece.records), bounds)[0]) is not None:
+                    records.extend((part_to_keep(piece.records, selected.start, selected.end),))
+                    next_offset = selected.last_offset + 1
             left_bytes = left_bytes - piece.size_bytes if is_planned else max_bytes - len(records)
             if next_offset < piece.end_offset or left_bytes <= 0:
                 break
@@ -181,7 +180,7 @@ class Tail:
         at = self.latest
         update = Update(self.key, at.leader_epoch, at.high_watermark, at.last_stable_offset, at.log_start_offset)
         if bytes_max > 0 and 0 < self.size_from(offset, read_committed=False) <= bytes_max:
-            pieces = self._pieces[self._index(offset) :]
+            pieces = self._pieces_from(offset)
             if not any(piece.ranges for piece in pieces):
                 update.first_offset = pieces[0].first_offset
                 update.records = RecordsParts([piece.records for piece in pieces])
@@ -192,31 +191,12 @@ class Tail:
     def _is_epoch(self, epoch: int) -> bool:
         return epoch == NO_EPOCH or epoch == self.latest.leader_epoch
 
-    def _index(self, offset: int) -> int:
-        """Return the position of the piece that has an offset. Most consumers want one of the last."""
-        index = len(self._pieces) - 1
-        while self._pieces[index].first_offset > offset:
+    def _pieces_from(self, offset: int) -> list[Piece]:
+        """Return the pieces from the one that has an offset on, or none. Most consumers want one of the last."""
+        index = len(self._pieces) - 1 if offset < self.latest.high_watermark else -1
+        while index >= 0 and self._pieces[index].first_offset > offset:
             index -= 1
-        return index
-
-
-def _add_batches(
-    records: RecordsParts, piece: Piece, offset: int, end_offset: int, max_bytes: int, must_return_batch: bool
-) -> int:
-    """Add as many of a piece's batches between two offsets as fit, and return the next offset."""
-    start = end = -1
-    for header in headers(piece.records):
-        if header.last_offset < offset:
-            continue
-        if start < 0:
-            start = end = header.position
-        is_too_much = header.end - start > max_bytes and not (must_return_batch and end == start)
-        if header.last_offset >= end_offset or is_too_much:
-            break
-        end, offset = header.end, header.last_offset + 1
-    if start < end:
-        records.extend((part_to_keep(piece.records, start, end),))
-    return offset
+        return self._pieces[index:] if index >= 0 else []
 
 
 def _aborted(pieces: list[Piece], end_offset: int) -> tuple[AbortedTransaction, ...]:

@@ -9,7 +9,8 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 from prometheus_client import CollectorRegistry
 
-from raylog.gateway.fetch.planned_reads import Bounds, Ranges, assemble, begin_reads, resolve_ranges
+from raylog.gateway.fetch.bounds import Bounds
+from raylog.gateway.fetch.planned_reads import Ranges, assemble, begin_reads, resolve_ranges
 from raylog.model.runtime.clock import SystemClock
 from raylog.protocol.batches.batch import list_headers, read_header
 from raylog.protocol.batches.records import Record, encode_batch
