@@ -258,9 +258,10 @@ class Feed:
         except (StaleRouteError, RetryError):
             self._fail()
 
-    def _subscribe(self, source: Source) -> None:
+    def _subscribe(self, source: Source) -> Source:
         self._source, self._subscription = source, int(self._feeds.rng.random() * 2**53)
         self._checked_s = self._clock.monotonic()
+        return source
 
     def _send(self, wait_ms: int) -> asyncio.Future[Buffer]:
         sources = self._feeds.sources
@@ -377,9 +378,8 @@ class Feed:
 
     def pass_on(self, poll: Poll, respond: Callable[[Updates], None]) -> None:
         """Serve another gateway's poll, but only from the leader itself, so that gateways never wait for each other."""
-        if self._source is None:
-            self._subscribe(self._feeds.sources.direct(self._leader_id))
-        if self._source is None or self._source.peer is not None:
+        source = self._source or self._subscribe(self._feeds.sources.direct(self._leader_id))
+        if source.peer is not None:
             respond(Updates(DECLINED))
         elif poll.wait_ms:
             self._publisher.serve(poll, respond)

@@ -21,7 +21,7 @@ from raylog.gateway.leaders.zone_traffic import node_zone
 from raylog.gateway.zone_cache.frames import Kind
 from raylog.gateway.zone_cache.peers import ZonePeers
 from raylog.model.crossings import Cause
-from raylog.model.errors import InvalidError, RetryError
+from raylog.model.errors import InvalidError
 from raylog.model.features import RELAY_SINCE
 from raylog.model.ids import LeaderId
 from raylog.model.limits.gateway import GatewayLimits
@@ -121,9 +121,8 @@ class Source:
         """Raises StaleRouteError or RetryError, and so may the future."""
         if self.peer is not None:
             body = [_LEADER.pack(self._leader_id) + poll.encode()]
-            timeout_s = poll.wait_ms / 1000 + 2 * RESPONSE_GRACE_S  # the owner's own poll ends first
+            timeout_s = poll.wait_ms / 1000 + self._sources.limits.peer_silence_s_max
             response = self._sources.peers.ask(self.peer, Kind.FEED, body, timeout_s=timeout_s)
-            _fail_after(response, poll.wait_ms / 1000 + self._sources.limits.peer_silence_s_max)
             return cast("asyncio.Future[Buffer]", response)
         request = RawFetch(0, 0, 0, read_committed=False)
         request.poll = poll.encode()
@@ -174,17 +173,6 @@ class FullFetches(Source):
 
     def pause_s(self, tails: int) -> float:
         return _FULL_PAUSE_S + _FULL_PAUSE_PER_TAIL_S * tails
-
-
-def _fail_after(response: asyncio.Future[memoryview], wait_s: float) -> None:
-    """Give up on an owner that may have lost its way to the leader. A timeout would also close its connection."""
-
-    def fail() -> None:
-        if not response.done():
-            response.set_exception(RetryError("The gateway that passes the feed on did not respond in time."))
-
-    timer = response.get_loop().call_later(wait_s, fail)
-    response.add_done_callback(lambda _: timer.cancel())
 
 
 def decode_passed_poll(body: memoryview) -> tuple[LeaderId, Poll]:

@@ -24,6 +24,7 @@ _SILENT_CHECKS_MAX: Final = 4
 """A peer counts as hung after this many consecutive checks without data from it. Counting checks instead of seconds
 ensures that a stall of this process is not blamed on the peer."""
 _UNAWAITED_ID: Final = 0
+_LATE: Final = "The gateway did not respond in time."
 _UNIX_SEND_BYTES: Final = 4 << 20
 """The send buffer of a Unix socket, which does not grow as TCP's does. With the default size, a gateway's part of an
 upload would take dozens of iterations of both event loops."""
@@ -32,6 +33,7 @@ upload would take dozens of iterations of both event loops."""
 class _InFlight(NamedTuple):
     response: asyncio.Future[memoryview]
     deadline_s: float
+    may_be_late: bool
 
 
 class PeerChannel(FrameProtocol):
@@ -52,17 +54,19 @@ class PeerChannel(FrameProtocol):
         self.failure: asyncio.Future[str] = self._loop.create_future()
         """Resolves to the reason when the channel closes."""
 
-    def ask(self, kind: Kind, body: Sequence[Buffer], timeout_s: float) -> asyncio.Future[memoryview]:
+    def ask(
+        self, kind: Kind, body: Sequence[Buffer], timeout_s: float, *, may_be_late: bool = False
+    ) -> asyncio.Future[memoryview]:
         """Send a request, and return a future of the response body. Failures raise RetryError.
 
-        A timeout also closes the channel.
+        A timeout also closes the channel, unless the response ``may_be_late`` although the peer is healthy.
         """
         response: asyncio.Future[memoryview] = self._loop.create_future()
         if self.is_closed:
             response.set_exception(RetryError("The connection to the gateway is closed."))
             return response
         self._last_id = self._last_id % (CORRELATION_IDS - 1) + 1
-        self._in_flight[self._last_id] = _InFlight(response, self._clock.monotonic() + timeout_s)
+        self._in_flight[self._last_id] = _InFlight(response, self._clock.monotonic() + timeout_s, may_be_late)
         self._write_when_open(encode_frame(self._last_id, kind, body))
         if self._timer is None:
             self._silent_checks = 0
@@ -124,12 +128,17 @@ class PeerChannel(FrameProtocol):
         if not self._in_flight:
             return
         now_s = self._clock.monotonic()
+        late = {number: request for number, request in self._in_flight.items() if request.deadline_s < now_s}
         self._silent_checks = self._silent_checks + 1 if self.traffic.received_bytes == received_bytes_before else 0
         if self._silent_checks >= _SILENT_CHECKS_MAX:
             self.fail("The gateway does not respond to pings.")
-        elif any(request.deadline_s < now_s for request in self._in_flight.values()):
-            self.fail("The gateway did not respond in time.")
+        elif not all(request.may_be_late for request in late.values()):
+            self.fail(_LATE)
         else:
+            for number, request in late.items():
+                del self._in_flight[number]
+                if not request.response.done():
+                    request.response.set_exception(RetryError(_LATE))
             if self._silent_checks == 1:
                 self._write_when_open(encode_frame(_UNAWAITED_ID, Kind.PING, ()))
             self._check_later()

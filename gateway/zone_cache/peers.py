@@ -113,12 +113,13 @@ class ZonePeers:
         """Send a request to another gateway of the zone, and return a future of the response body.
 
         The call or the future raises RetryError if that gateway rejects the request, fails or times out. A hung gateway
-        is detected within ``peer_silence_s_max``, even if the timeout is longer. A timeout closes the connection.
+        is detected within ``peer_silence_s_max``. A timeout leaves the connection open, because the gateway may be
+        waiting for a leader that it cannot reach.
         """
         channel = self.live.get(peer)
         if channel is None:
             raise RetryError(f"Gateway {peer.index} of node '{peer.node_id}' is unavailable.")
-        return channel.ask(kind, body, timeout_s)
+        return channel.ask(kind, body, timeout_s, may_be_late=True)
 
     def serve(self, kind: Kind, handler: Handler) -> None:
         """Register the handler for one kind of request from the zone's other gateways."""
