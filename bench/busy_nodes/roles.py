@@ -54,7 +54,7 @@ _LIMITS: Final = {
 version gets those of these limits that it has."""
 _FLUSH: Final = "flush_interval_ms=1000"
 """Gives each measurement its share of a file WAL's flushes."""
-_HEAP_BYTES: Final = {Role.LEADER: 96 << 20, Role.GATEWAY: 32 << 20}
+_HEAP_BYTES: Final = {Role.LEADER: 256 << 20, Role.GATEWAY: 96 << 20}
 _ROUND_TRIP_S: Final = 0.001
 """To the file server, which is in the first zone."""
 _PR_SET_PDEATHSIG, _PR_SET_NAME = 1, 15

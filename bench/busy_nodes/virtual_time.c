@@ -10,8 +10,9 @@
  * utilisation that the benchmark reports. The clocks advance only at polls, socket writes and file calls.
  *
  * Files. The cluster's folder has a subfolder for each kind of storage. "nfs" appears in the mount table as NFS, and is
- * as slow as FSx in bench/many_nodes/file_server.py. "volume" is as slow as gp3 in bench/many_nodes/wals.py. Neither
- * has a queue that processes share. Raylog's own latency model delays "bucket". Files are also modelled in real time.
+ * as slow as FSx in bench/many_nodes/file_server.py. "volume" has the latency of gp3 in bench/many_nodes/wals.py,
+ * but enough throughput for a busy leader. Neither has a queue that processes share. Raylog's own latency model delays
+ * "bucket". Files are also modelled in real time.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -43,6 +44,9 @@
 #define AHEAD_S_MAX 0.0005    /* a role may run this far ahead of the clock, which saves context switches */
 #define PACKET_BYTES 100      /* TCP's and IP's headers for each write, and its acknowledgement */
 #define MIB 1048576.0
+#define KEPT_WRITES 384       /* of up to 512 KiB each */
+#define RECYCLED_BYTES_MIN (256 << 10)
+#define VOLUME_BYTES_S (500 * MIB)
 
 /* In the order of Counts in plan.py. */
 enum { OVERHEAD_S, POLLS, SOCKET_WRITES, BETWEEN_ZONES_BYTES, RING_WRITES, WAL_WRITES, RING_READS, WAL_READS,
@@ -346,10 +350,27 @@ static bool is_preallocation(const void *data, ssize_t size) {
     return size >= (ssize_t)sizeof zeros && !memcmp(data, zeros, sizeof zeros);
 }
 
-static void after_transfer(int fd, bool is_write, const void *data, ssize_t size, double began_s) {
+/* Free the oldest of a role's large writes to the bucket, which no consumer reads any more, so that the next write
+ * reuses its pages. A virtual machine's host may take milliseconds to supply fresh ones, while the clock runs on. */
+static void recycle_pages(int fd, off64_t at, ssize_t size) {
+    static struct { int fd; off64_t at, size; } kept[KEPT_WRITES];
+    static unsigned next;
+    if (size < RECYCLED_BYTES_MIN) return;
+    pthread_mutex_lock(&mutex);
+    __auto_type oldest = kept[next];
+    kept[next] = (__typeof__(oldest)){fcntl(fd, F_DUPFD_CLOEXEC, 0), at, size};
+    next = (next + 1) % KEPT_WRITES;
+    pthread_mutex_unlock(&mutex);
+    if (!oldest.size) return;
+    REAL(fallocate)(oldest.fd, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE, oldest.at, oldest.size);
+    close(oldest.fd);
+}
+
+static void after_transfer(int fd, bool is_write, const void *data, off64_t at, ssize_t size, double began_s) {
     char path[PATH_MAX];
     Storage storage = storage_of_open(fd, path);
     if (storage == ELSEWHERE) return;
+    if (storage == BUCKET && is_write) recycle_pages(fd, at, size);
     discount();
     if (storage == BUCKET) count(BUCKET_BYTES, size);
     if (storage == VOLUME && is_write && !(data && is_preallocation(data, size))) unsynced_bytes += size;
@@ -362,14 +383,14 @@ static void after_transfer(int fd, bool is_write, const void *data, ssize_t size
 }
 
 typedef const struct iovec *Parts;
-#define TRANSFER(is_write, buffer, name, parameters, ...)                   \
-    ssize_t name parameters {                                               \
-        if (!counts) return REAL(name)(fd, __VA_ARGS__);                    \
-        charge();                                                           \
-        double began_s = own_now_s();                                       \
-        ssize_t done = REAL(name)(fd, __VA_ARGS__);                         \
-        if (done >= 0) after_transfer(fd, is_write, buffer, done, began_s); \
-        return done;                                                        \
+#define TRANSFER(is_write, buffer, name, parameters, ...)                       \
+    ssize_t name parameters {                                                   \
+        if (!counts) return REAL(name)(fd, __VA_ARGS__);                        \
+        charge();                                                               \
+        double began_s = own_now_s();                                           \
+        ssize_t done = REAL(name)(fd, __VA_ARGS__);                             \
+        if (done >= 0) after_transfer(fd, is_write, buffer, at, done, began_s); \
+        return done;                                                            \
     }
 TRANSFER(false, NULL, pread64, (int fd, void *data, size_t size, off64_t at), data, size, at)
 TRANSFER(false, NULL, preadv64, (int fd, Parts parts, int n, off64_t at), parts, n, at)
@@ -384,7 +405,7 @@ int fdatasync(int fd) {
         charge();
         count(WAL_WRITES, 1);
         count(WRITTEN_BYTES, unsynced_bytes);
-        sleep_until(own_now_s() + draw_s(2, 9) + unsynced_bytes / (125 * MIB));
+        sleep_until(own_now_s() + draw_s(2, 9) + unsynced_bytes / VOLUME_BYTES_S);
         unsynced_bytes = 0;
     }
     return REAL(fdatasync)(fd);

@@ -52,7 +52,7 @@ def attach_role(folder: Path, index: int, *, client_port: int = 0, round_trip_s:
 
 @contextmanager
 def running_clock() -> Iterator[None]:
-    """Let virtual time pass during a block. At other times, the cluster stands still and uses no CPU time."""
+    """Let virtual time pass during a block. At other times, the cluster is paused, and uses no CPU time."""
     _PRELOADED.set_running(True)
     keeper = threading.Thread(target=_PRELOADED.keep_time, name="clock")
     keeper.start()
