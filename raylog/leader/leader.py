@@ -93,7 +93,7 @@ class Leader:
             metrics=LeaderMetrics(registry, leader_id),
             logger=logger,
             fail=self.fail,
-            relay=None if relay_files is None else Relay(relay_files, "leader", limits.relay, clock, logger, pace),
+            relay=None if relay_files is None else Relay(relay_files, "leader", limits.relay, clock, logger),
         )
         self._node_id = node_id
         self._wal = wal

@@ -14,7 +14,7 @@ class RelayLimits:
     until its peer has read it, and uses the socket beyond that."""
     chunk_bytes_min: int = 4 * KIB
     """Minimum size of the requests or responses that a connection relays together. Less goes over the socket. A
-    quarter of this suffices while a process works in rounds."""
+    quarter of this suffices while a gateway works in rounds."""
     write_bytes_max: int = 1020 * KIB
     """Maximum size up to which requests or responses share a write. Above its ``wsize``, NFS needs more round trips."""
     read_ahead_bytes_max: int = 4 * MIB
@@ -22,7 +22,7 @@ class RelayLimits:
 
     @property
     def round_chunk_bytes_min(self) -> int:
-        """Replaces ``chunk_bytes_min`` while a process works in rounds."""
+        """Replaces ``chunk_bytes_min`` while a gateway works in rounds."""
         return self.chunk_bytes_min // 4
 
     @property

@@ -6,7 +6,7 @@ numbers its chunks from 1. The number is also the AES-GCM nonce, so stale bytes 
 
 import struct
 from enum import IntEnum
-from typing import Final, NamedTuple
+from typing import Final
 
 from raylog.model.errors import InvalidError
 from raylog.model.runtime.buffers import Buffer
@@ -40,11 +40,16 @@ class Kind(IntEnum):
     """The body is a chunk whose pointer has already been sent."""
 
 
-class Message(NamedTuple):
-    kind: Kind
-    way: Way
-    number: int
-    body: memoryview
+_KINDS: Final = list(Kind)
+_WAYS: Final = list(Way)
+
+
+class Message:
+    def __init__(self, kind: Kind, way: Way, number: int, body: memoryview) -> None:
+        self.kind = kind
+        self.way = way
+        self.number = number
+        self.body = body
 
 
 def is_relay_frame(frame: Buffer) -> bool:
@@ -63,9 +68,9 @@ def decode(frame: Buffer) -> Message:
     """Raises InvalidError."""
     try:
         _, kind, way, number = _HEAD.unpack_from(frame)
-        return Message(Kind(kind), Way(way), number, memoryview(frame)[_HEAD.size :])
-    except (struct.error, ValueError) as error:
-        raise InvalidError(f"A relay frame is malformed: {error}.") from error
+        return Message(_KINDS[kind], _WAYS[way], number, memoryview(frame)[_HEAD.size :])
+    except (struct.error, IndexError) as error:
+        raise InvalidError("A relay frame is malformed: it is truncated, or has an unknown kind or way.") from error
 
 
 def nonce(number: int) -> bytes:

@@ -80,7 +80,7 @@ class RelayReceiver:
         self._files[message.way] = bytes(message.body).decode(errors="surrogateescape")
 
     def add_pointer(self, message: Message) -> None:
-        _, way, number, body = message
+        way, number, body = message.way, message.number, message.body
         tag = bytes(body[:TAG_BYTES]) if way is Way.WAL else b""
         parts = decode_reference(body[len(tag) :])
         size_bytes = sum(part.size_bytes if isinstance(part, Span) else len(part) for part in parts)

@@ -11,7 +11,6 @@ from typing import Final
 from raylog.model.limits.relay import RelayLimits
 from raylog.model.runtime.clock import Clock
 from raylog.model.runtime.logs import RoleLogger, fields
-from raylog.model.runtime.rounds import Pace
 from raylog.protocol.relay.files import RING_SUFFIX, RelayFiles
 from raylog.protocol.relay.messages import Way
 from raylog.protocol.relay.reader import Reader
@@ -27,22 +26,14 @@ _REMOVAL_S_MAX: Final = 0.5
 class Relay:
     """Keep ``run`` running as a background task."""
 
-    def __init__(
-        self,
-        files: RelayFiles,
-        owner: str,
-        limits: RelayLimits,
-        clock: Clock,
-        log: RoleLogger,
-        pace: Pace | None = None,
-    ) -> None:
-        """``owner`` starts the ring's name, for the benefit of operators. ``pace`` is a leader's."""
+    def __init__(self, files: RelayFiles, owner: str, limits: RelayLimits, clock: Clock, log: RoleLogger) -> None:
+        """``owner`` starts the ring's name, for the benefit of operators."""
         self.limits = limits
         self.clock = clock
         self.ring = Ring(files, clock, self.warn, size_bytes=limits.ring_bytes, write_bytes_max=limits.write_bytes_max)
         self.reader = Reader(files, clock, self.warn, limits.call_bytes)
         self.wal = WalPlaces(
-            bytes_min=limits.round_chunk_bytes_min // 2, bytes_max=limits.ring_bytes // 4, call_bytes=limits.call_bytes
+            bytes_min=limits.chunk_bytes_min, bytes_max=limits.ring_bytes // 4, call_bytes=limits.call_bytes
         )
         self.sent_bytes: Counter[Way] = Counter()
         self.received_bytes: Counter[Way] = Counter()
@@ -52,17 +43,12 @@ class Relay:
         """When and how the latest periodic access to the folder ended."""
         self.files = files
         self._owner = owner
-        self._pace = pace
         self._log = log
         self._warned_s = self._tidied_s = -inf
 
-    def takes(self, way: Way, size_bytes: int) -> bool:
-        """Return whether a chunk is large enough for a way. In rounds, there are few calls however small it is."""
-        if size_bytes >= self.limits.chunk_bytes_min:
-            return True
-        if size_bytes < self.limits.round_chunk_bytes_min:
-            return False
-        return self.ring.is_held if way is Way.RING else self._pace is not None and self._pace.gap_s() > 0
+    def takes(self, size_bytes: int) -> bool:
+        """Return whether a chunk is large enough. In a write round, even a small one needs no write of its own."""
+        return size_bytes >= (self.limits.round_chunk_bytes_min if self.ring.is_held else self.limits.chunk_bytes_min)
 
     def warn(self, error: object) -> None:
         if (now_s := self.clock.monotonic()) - self._warned_s >= _WARNING_GAP_S:

@@ -83,22 +83,22 @@ class RelaySender:
 
     def send(self, buffers: list[Buffer], size_bytes: int) -> None:
         """Send whole frames."""
-        fits_wal, fits_ring = self._relay.takes(Way.WAL, size_bytes), self._relay.takes(Way.RING, size_bytes)
-        if not (fits_wal or fits_ring or self._unsent):
+        is_large = self._relay.takes(size_bytes)
+        if not (is_large or self._unsent):
             self._transmit(buffers, 0.0)
             return
         self._number += 1
         self._kept_bytes += size_bytes
         chunk = _Chunk(self, self._number, buffers, size_bytes, self._relay.clock.monotonic())
         last = self._unsent[-1] if self._unsent else None
-        if fits_wal and self._may_use(Way.WAL, chunk) and (found := self._relay.wal.refer(buffers, size_bytes)):
+        if is_large and self._may_use(Way.WAL, chunk) and (found := self._relay.wal.refer(buffers, size_bytes)):
             tag = self.cipher.encrypt(nonce(chunk.number), b"", b"".join(buffers))
             chunk.way, chunk.file, chunk.pointer = Way.WAL, found[0], tag + found[1]
         elif last is not None and last.is_open and last.size_bytes + size_bytes <= self._limits.write_bytes_max:
             last.buffers += buffers
             last.size_bytes += size_bytes
             return
-        elif fits_ring and self._may_use(Way.RING, chunk) and self._relay.ring.is_available:
+        elif is_large and self._may_use(Way.RING, chunk) and self._relay.ring.is_available:
             chunk.is_open = True
             self._relay.ring.add(chunk)
         else:

@@ -18,7 +18,6 @@ from raylog.protocol.relay.ring import WRITES_MAX
 from raylog.protocol.transport.frame_compression import is_compressed
 from raylog.protocol.transport.frame_references import Span
 from tests.harness.clocks import LoopClock, in_virtual_time
-from tests.harness.paces import FixedPace
 from tests.unit.protocol.test_framing import Recorder, Wire, framed
 
 LIMITS = RelayLimits(ring_bytes=1 << 20, write_bytes_max=100_000, read_ahead_bytes_max=50_000)
@@ -96,8 +95,7 @@ class Socket(Wire):
 class End(Recorder, RelayingProtocol):
     def __init__(self, files, limits):
         super().__init__(max_frame_bytes=1 << 30)
-        self.pace = FixedPace(0, LoopClock())
-        self.relay, self.socket = Relay(files, "test", limits, LoopClock(), Mock(), self.pace), Socket(self)
+        self.relay, self.socket = Relay(files, "test", limits, LoopClock(), Mock()), Socket(self)
         self.accept_compressed()
         self.start_compressing()
 
@@ -340,32 +338,29 @@ async def test_the_chunks_of_a_round_share_a_write_and_may_be_small(size_bytes, 
 
 
 @pytest.mark.parametrize(
-    ("batch_bytes", "count", "step", "gap_s", "way", "reads"),
+    ("batch_bytes", "count", "step", "head_bytes", "way", "reads"),
     [
-        pytest.param(1024, 15, 3, 0, Way.WAL, 1, id="a third of small batches"),
-        pytest.param(16 << 10, 8, 3, 0, Way.WAL, 1, id="a third of Java's batches"),
-        pytest.param(64 << 10, 4, 3, 0, Way.WAL, 4, id="a third of large batches"),
-        pytest.param(1024, 15, 40, 0, Way.RING, 1, id="mostly gaps"),
-        pytest.param(4096, 6, 20, 0, Way.RING, 1, id="a read for each small batch"),
-        pytest.param(600, 15, 1, 0, Way.RING, 1, id="too many headers"),
-        pytest.param(1024, 2, 3, 0.01, Way.WAL, 1, id="a small response in a round"),
-        pytest.param(1024, 2, 3, 0, None, 0, id="a small response without rounds"),
+        pytest.param(4096, 15, 3, 60, Way.WAL, 1, id="a third of small batches"),
+        pytest.param(16 << 10, 8, 3, 60, Way.WAL, 1, id="a third of Java's batches"),
+        pytest.param(64 << 10, 4, 3, 60, Way.WAL, 4, id="a third of large batches"),
+        pytest.param(4096, 8, 11, 60, Way.RING, 1, id="mostly gaps"),
+        pytest.param(4096, 6, 20, 60, Way.RING, 1, id="a read for each small batch"),
+        pytest.param(4096, 15, 1, 700, Way.RING, 1, id="too many headers"),
     ],
 )
 @in_virtual_time
-async def test_scattered_batches_are_read_from_the_wal_if_that_is_cheaper(batch_bytes, count, step, gap_s, way, reads):
+async def test_scattered_batches_are_read_from_the_wal_if_cheaper(batch_bytes, count, step, head_bytes, way, reads):
     rng = Random(0)
     written = [rng.randbytes(size) for _ in range(count * step) for size in (48, batch_bytes)]
     async with connected(limits=RelayLimits(ring_bytes=16 << 20)) as (gateway, leader, files):
-        leader.pace.length_s = gap_s
         files.content["wal/1"] = bytes(7) + b"".join(written)
         leader.relay.wal.add("1", 7, written)
-        header = bytes(100 if batch_bytes < 1024 else 60)
+        header = bytes(head_bytes)
         parts = [part for batch in reversed(written[1 :: 2 * step]) for part in (header[:20], header[20:], batch)]
         leader.write([framed(body := b"".join([*parts, b"end"]))[:4], *parts, b"end"])
         await asyncio.sleep(1)
         assert gateway.frames == [body] and files.calls.count("read") == reads
-        assert list(gateway.relay.received_bytes) == ([] if way is None else [way])
+        assert list(gateway.relay.received_bytes) == [way]
 
 
 @in_virtual_time
