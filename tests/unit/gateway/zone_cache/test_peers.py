@@ -121,6 +121,15 @@ async def test_requests_above_the_limit_are_refused(zone):
 
 
 @in_a_zone
+async def test_a_late_response_fails_only_its_request(zone):
+    first, second = await zone.start(2)
+    second.peers.serve(Kind.FEED, long_poll)
+    asked = ask(first, Kind.FEED, b"a", timeout_s=2), ask(first, Kind.FEED, b"b")
+    late, patient = await asyncio.gather(*asked, return_exceptions=True)
+    assert "did not respond in time" in str(late) and patient == b"b!" and first.live == {"node-1"}
+
+
+@in_a_zone
 async def test_a_hung_peer_is_given_up_before_the_timeout_and_returns_only_when_it_responds(zone):
     first, second = await zone.start(2)
     second.process.pause()
