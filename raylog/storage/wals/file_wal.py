@@ -23,11 +23,7 @@ Fencing, where writers A, B and C open the WAL in that order:
 Commits:
 
 - A single task commits. It writes the entries queued since the last commit with vectored writes and one ``fdatasync``.
-- While syncs are fast, small commits run *inline*, on the event loop's thread, which avoids milliseconds of thread
-  switching. Requests that arrive in the meantime wait in their sockets and form the next group.
-- While syncs are slow, commits run in a worker thread. An occasional commit still runs inline as a trial, because only
-  there can disk latency be measured without including the wait for the GIL.
-- Large commits always run in a worker thread, so that the loop can receive the next, equally large, requests.
+- Small commits on a fast disk run on the event loop's thread (``inline_commits``).
 - While the leader is short of CPU time, a commit waits for the end of its round (``commit_rounds``).
 
 Unflushed entries can be read back once they are synced, so the leader process need not keep them in memory. These reads
@@ -63,6 +59,7 @@ from raylog.model.runtime.rounds import Pace
 from raylog.model.runtime.tasks import start_background
 from raylog.storage.disk_room import write_unless_full
 from raylog.storage.wals.commit_rounds import CommitRounds
+from raylog.storage.wals.inline_commits import InlineCommits
 from raylog.storage.wals.wal import NO_BUCKETS, FlushPolicy
 from raylog.storage.wals.wal_access import TimedOffload
 from raylog.storage.wals.wal_disk import WalDisk, aside
@@ -75,9 +72,6 @@ from raylog.storage.wals.wal_recovery import Leftovers, OldEpoch, find_leftovers
 from raylog.storage.wals.wal_segments import SegmentLog, Write, read_windows
 from raylog.storage.wals.wal_stall import StallWatch
 
-_SMOOTHING: Final = 0.1
-_TRIAL_SECONDS: Final = 0.25
-"""The interval between trial inline commits while commits normally run in a worker thread."""
 _FULL_RETRY_S: Final = 1.0
 _CLOSE_S_MAX: Final = 2.0
 """How long ``close`` waits for a file server. The files are then closed in the background."""
@@ -178,9 +172,7 @@ class FileWal:
         """The content of the fence file when this writer last found its own epoch to be the highest."""
         self._failed = False
         self._closing = False
-        self.commit_seconds = 0.0
-        """The moving average of an inline commit's duration."""
-        self._next_trial_at = 0.0
+        self._inline = InlineCommits(limits.inline_commit_ms_max / 1000, limits.inline_commit_bytes_max)
 
     @property
     def durable_lsn(self) -> Lsn:
@@ -235,7 +227,7 @@ class FileWal:
         self._shares_disk = shares_disk if isinstance(shares_disk, bool) else shares_disk()
         started = self._clock.monotonic()
         self._disk.write_fence(*encode_fence_mark(self._leader_id, epoch))
-        self.commit_seconds = self._clock.monotonic() - started
+        self._inline.mean_s = self._clock.monotonic() - started
         # Reread the fence, so that if two writers open concurrently, the one with the lower epoch fails here.
         page = self._disk.read_fence()
         self._check_not_above(epoch, page)
@@ -351,7 +343,7 @@ class FileWal:
     def follow(self, pace: Pace) -> None:
         """Commit in this pace's rounds from now on, and report the disk's latency to it."""
         self._rounds = CommitRounds(pace, self._work.set)
-        pace.note_write(self.commit_seconds)  # large commits on a local disk do not show its latency
+        pace.note_write(self._inline.mean_s)  # large commits on a local disk do not show its latency
 
     def _has_room_for_segment(self, size_bytes: int) -> bool:
         """Return whether the disk has space for a new WAL file of this size. If the bucket is on the same disk, enough
@@ -571,9 +563,9 @@ class FileWal:
             if not await self._commit_remotely(writes, last_lsn):
                 return
             self._report_latency(started)
-        elif self._is_inline(started, sum([write.size_bytes for write in writes])):
+        elif self._inline.allows(started, sum([write.size_bytes for write in writes])):
             self._write_and_check_fence(writes)
-            self._record_commit_time(started, self._clock.monotonic())
+            self._inline.note(started, self._clock.monotonic())
             self._report_latency(started)
         else:
             await self._offload(partial(self._write_and_check_fence, writes))
@@ -613,21 +605,6 @@ class FileWal:
     def _set_synced(self, lsn: Lsn) -> None:
         self._synced_lsn = lsn
         self._synced.set()
-
-    def _is_inline(self, now: float, size_bytes: int) -> bool:
-        if size_bytes > self._limits.inline_commit_bytes_max:
-            return False
-        inline_seconds_max = self._limits.inline_commit_ms_max / 1000
-        return self.commit_seconds < inline_seconds_max or (inline_seconds_max > 0 and now >= self._next_trial_at)
-
-    def _record_commit_time(self, started: float, ended: float) -> None:
-        """Update the average duration of commits on the event loop, which decides whether to use a worker thread."""
-        seconds = ended - started
-        is_trial = self.commit_seconds * 1000 >= self._limits.inline_commit_ms_max
-        # A trial replaces the average, which is stale.
-        weight = 1.0 if is_trial else _SMOOTHING
-        self.commit_seconds += weight * (seconds - self.commit_seconds)
-        self._next_trial_at = ended + _TRIAL_SECONDS
 
     def _write_and_check_fence(self, writes: list[Write]) -> None:
         """Make the writes durable, then raise FencedError if another writer has taken over the WAL. Blocking."""
