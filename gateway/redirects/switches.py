@@ -21,6 +21,7 @@ from raylog.model.errors import RetryError
 from raylog.model.features import CUTS_SINCE, PARTNERS_SINCE
 from raylog.model.routing import BrokerEndpoint
 from raylog.model.runtime.clock import Clock
+from raylog.model.runtime.patience import PatientTimeout
 from raylog.model.runtime.tasks import gather
 
 _SAMPLE_GAP_S: Final = 0.05
@@ -160,13 +161,15 @@ class Switches:
             self._has_news.clear()
             if not self.is_enabled:
                 continue
-            self._called_s = self._clock.monotonic()
+            self._called_s, is_settled = self._clock.monotonic(), False
             try:
-                async with asyncio.timeout(_CALL_S_MAX):
+                # A stall of this gateway must not count as an outage, which would end its holds without a drain.
+                async with PatientTimeout(_CALL_S_MAX):
                     is_settled = await self._sync()
-            except (RetryError, TimeoutError):
-                is_settled = False
+            except TimeoutError:
                 self._outage.note_failure(self._called_s, self._clock.monotonic())
+            except RetryError:  # a stall also causes this one, through the controller client's own timeout
+                self._outage.note_failure(failed_s := self._clock.monotonic(), failed_s)
             else:
                 self._replied_s = self._clock.monotonic()
                 self._outage.note_reply(self._order.notice, self._replied_s)

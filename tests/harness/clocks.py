@@ -137,6 +137,11 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
         return self._jumping.now
 
 
+def stall(seconds: float) -> None:
+    """Advance the running ``VirtualTimeLoop`` without running any callback, as if the process had been paused."""
+    asyncio.get_running_loop()._jumping.now += seconds
+
+
 def in_virtual_time(test):
     """Run an asynchronous test on a ``VirtualTimeLoop``."""
 

@@ -4,8 +4,9 @@ A byte quota stands for the gateways' capacity, so the backlog does not depend o
 """
 
 import asyncio
-from collections import defaultdict
+from collections import Counter, defaultdict
 from contextlib import ExitStack, contextmanager
+from itertools import pairwise
 from unittest.mock import Mock, patch
 
 import pytest
@@ -38,6 +39,17 @@ def stale_gateways(cluster):
 def set_quota(cluster, bytes_per_s):
     quota = QuotaAlteration(entity=(("user", None),), changes=(("producer_byte_rate", bytes_per_s),))
     assert not cluster.run(cluster.controller.alter_client_quotas([quota]))[0].error_code
+
+
+def faults_of(found, sent):
+    """Return the number and the first examples of each kind of difference between two sequences of rising numbers."""
+    counts = Counter(found)
+    faults = {
+        "missing": [number for number in sent if number not in counts],
+        "surplus": list((counts - Counter(sent)).elements()),
+        "reordered": [pair for pair in pairwise(counts) if pair[0] > pair[1]],
+    }
+    return {kind: (len(cases), cases[:3]) for kind, cases in faults.items() if cases}
 
 
 @pytest.mark.parametrize(
@@ -84,7 +96,9 @@ def test_overloaded_producers_of_one_client_id_move_and_return(tmp_path, monkeyp
         log = defaultdict(list)
         for message in whole_log(cluster.bootstrap, "events", range(PARTITIONS), fetch_queue_backoff_ms=10):
             log[int(message.key()), message.partition()].append(int(message.value()))
-        assert log == {(name, n): list(range(n, _RECORDS, PARTITIONS)) for name in (0, 1) for n in range(PARTITIONS)}
+        sent = {(name, n): range(n, _RECORDS, PARTITIONS) for name in (0, 1) for n in range(PARTITIONS)}
+        faults = {key: found for key in sent | log if (found := faults_of(log[key], sent.get(key, ())))}
+        assert not faults, f"by producer and partition: {faults}"
 
 
 @pytest.mark.parametrize("is_given_back", [False, True])

@@ -5,11 +5,7 @@ import asyncio
 import pytest
 
 from raylog.model.runtime.patience import PatientTimeout, PatientTimer
-from tests.harness.clocks import in_virtual_time
-
-
-def stall(seconds):
-    asyncio.get_running_loop()._jumping.now += seconds
+from tests.harness.clocks import in_virtual_time, stall
 
 
 @pytest.mark.parametrize("iteration_s", [0.001, 0.03, 0.05])
