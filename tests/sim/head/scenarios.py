@@ -101,6 +101,11 @@ class Story(AvailabilityPhase):
             for client in (application.producer, application.consumer):
                 client.brokers.bootstrap_servers = servers
 
+    def refresh_clients(self) -> None:
+        for application in self._applications:
+            for client in (application.producer, application.consumer):
+                client.brokers.refresh(self._topics)
+
     async def until(self, at_s: float) -> None:
         await asyncio.sleep(at_s - self.cluster.loop.time())
 
@@ -177,7 +182,11 @@ async def cut_head_zone(story: Story) -> None:
 
 
 async def partial_cuts(story: Story) -> None:
-    """Only one zone loses the head, which is the head's to handle. Then all do, and they find it again one by one."""
+    """Only one zone loses the head, which is the head's to handle. Then all do, and they find it again one by one.
+
+    The clients find it with the first zone. The standby may then advertise the head's brokers again, and no controller
+    can tell that a healthy broker is unreachable only for clients.
+    """
     cluster, rng = story.cluster, story.rng
     first = zone_of(cluster, rng.choice(outside(cluster, head_zone(cluster))))
     story.allow("a cut between two zones", 12.0 + _CRASH_S)
@@ -187,8 +196,10 @@ async def partial_cuts(story: Story) -> None:
     await cluster.expect_hand_back(_RETURN_S)
     back_s = story.cut_head_zone(12.0)
     last = zone_of(cluster, rng.choice(outside(cluster, head_zone(cluster))))
-    cut(cluster, head_zone(cluster), 12.0 + _OUTAGE_S, ("clients", *last))
+    cut(cluster, head_zone(cluster), 12.0 + _OUTAGE_S, last)
     await story.expect_takeover()
+    await story.until(back_s + 6.0)
+    story.refresh_clients()
     await story.until(back_s + _OUTAGE_S)
     story.expect(cluster.active_standby, "early hand-back: a zone cannot reach the head")
     await story.expect_return()
