@@ -60,6 +60,12 @@ class _FaultSupervisor(Supervisor):
             if all(route.adopted and route.leader_id == destinations[key] for key, route in routes.items()):
                 return
 
+    async def await_routes(self) -> None:
+        version = await self.controller.route_version()
+        for routes in [gateway._leaders.routes for gateway in self.gateways]:
+            while routes.table.version < version:
+                await routes.newer_than(routes.table.version, PATIENCE_S)
+
     async def fail_leader(self, leader_id: LeaderId) -> Leader:
         leader = await self._started_leader(leader_id)
         leader.fail(Killed())
@@ -189,6 +195,10 @@ class InProcessCluster(EmbeddedCluster):
         """Return the leader id of each of the topic's partitions, in partition order."""
         table = self.run(self._running.controller.watch_routes(0))
         return [route.leader_id for route in table.topics[topic].partitions]
+
+    def await_routes(self) -> None:
+        """Wait until every gateway has the controller's current routing table."""
+        self.run(self._running.await_routes())
 
     def wal_of(self, topic: str) -> str:
         """Return the topic's WAL class, or an empty string while the topic is changing class."""

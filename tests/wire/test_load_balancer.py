@@ -42,15 +42,9 @@ class Site:
         balancer.ports, east.ports = self.ports, self.ports[:1]
         self.client = Cluster(bootstrap=self.bootstrap, timeout_s=PATIENCE_S)
 
-    def await_routes(self):
-        """Wait until every gateway has the newest routing table."""
-        version = self.cluster.run(self.cluster._running.controller.route_version())
-        for index in range(3):
-            self.cluster.run(self.cluster.gateway(index)._leaders.routes.newer_than(version - 1, PATIENCE_S))
-
     def connections(self, client_id="tester"):
         """Yield a connection to each gateway's load-balanced listener."""
-        self.await_routes()
+        self.cluster.await_routes()
         for port in self.ports:
             with closing(Connection(f"127.0.0.1:{port}", client_id)) as connection:
                 yield connection
@@ -89,7 +83,7 @@ def site(tmp_path_factory):
 @pytest.fixture
 def topic(site, make_topic):
     name = make_topic(site)(PARTITIONS)
-    site.await_routes()
+    site.cluster.await_routes()
     return name
 
 
@@ -106,7 +100,7 @@ def set_config(site, kind, name, key, value):
     )
     admin = AdminClient({"bootstrap.servers": site.bootstrap})
     admin.incremental_alter_configs([resource])[resource].result(PATIENCE_S)
-    site.await_routes()
+    site.cluster.await_routes()
 
 
 @pytest.mark.parametrize("zone", ["", "zone=east", "zone=west", "zone=empty"])

@@ -115,12 +115,15 @@ def test_deleted_rings_are_replaced(start, folder):
 def test_new_connections_add_no_wait_unless_their_partition_has_moved(start):
     """A hold takes ten times as long as a relayed request, so holding all first batches would decide the p99."""
     cluster = start(zones=("east", "east", "west"), leaders_per_class=3)
+    # Partners change while the leaders register, which would count as a move of a topic that already exists.
+    until(lambda: len(cluster.run(cluster.controller.watch_routes(0)).leaders) == 3, "all leaders have registered")
     cluster.create_topic(TOPIC, 3, {})
     leaders = cluster.leaders_of(TOPIC)
     moved, target = [number for number in range(3) if cluster.zones[cluster.node_of(leaders[number])] == "east"]
 
     def held_of_new_producers():
         errors = []
+        cluster.await_routes()
         with patch.object(Switches, "hold", autospec=True, side_effect=Switches.hold) as hold:
             for zone in ("east", "west"):
                 producer = Producer({"bootstrap.servers": cluster.bootstrap, "client.id": f"zone={zone}"})
