@@ -1,6 +1,7 @@
-"""Simulate the two recommended setups on their priced x86 clusters: ``make bench NAME=recommended``.
+"""Simulate the latency of the priced x86 clusters: ``make bench NAME=recommended``.
 
-The README's table takes its latencies from these runs, which use the simulation of ``bench.many_nodes``.
+The README and docs/cost.md take their latencies from these runs, which use the simulation of ``bench.many_nodes``. The
+latency of a busy relay depends on its rounds, and so on real CPU time. ``bench.busy_nodes`` measures that one.
 """
 
 from dataclasses import replace
@@ -24,8 +25,8 @@ _HIGH: Final = replace(PRICED, warm_up_s=7, seconds=8)
 LOADS: Final = {
     "relay-3": replace(_LOW, wal="file", file_system="fsx", scale=8),
     "object-3": _LOW,
-    "relay-300": replace(_HIGH, wal="file", file_system="fsx", scale=8),
     "object-300": _HIGH,
+    "zones-300": replace(_HIGH, wal="zones", warm_up_s=6, seconds=4),
 }
 """``on_priced_cluster`` sets their nodes and processes."""
 
@@ -33,7 +34,7 @@ LOADS: Final = {
 def recommended(
     case: Annotated[list[str] | None, typer.Option(help=f"Run only this case: {', '.join(LOADS)}. Repeatable.")] = None,
 ) -> frame.Table:
-    """Simulate the latency of a file WAL with the relay, and of an object WAL, on x86 clusters."""
+    """Simulate the latency of several WALs on the x86 clusters that the cost estimate chooses."""
     if unknown := [name for name in case or () if name not in LOADS]:
         raise InvalidError(f"There is no case '{unknown[0]}': choose from {', '.join(LOADS)}.")
     table = [["case", "figure", "measured"]]

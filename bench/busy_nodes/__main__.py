@@ -14,7 +14,7 @@ import typer
 
 from bench.busy_nodes import virtual_time
 from bench.busy_nodes.cluster import Cluster
-from bench.busy_nodes.figures import Results, share_of_target, summary
+from bench.busy_nodes.figures import Results, overview, share_of_target, summary
 from bench.busy_nodes.plan import Load, Plan, Role, Sample, Shape, Wal
 from bench.fleet.load import next_rate
 from bench.fleet.servers import source_tree
@@ -57,7 +57,7 @@ def busy_nodes(
     members: Annotated[int, typer.Option(min=1, help="The consumers of each of the two groups.")] = _SHAPE.members,
     check: Annotated[bool, typer.Option("--check", help="Compare virtual with real time, on one small node.")] = False,
     profile: Annotated[Role | None, typer.Option(help="Profile one process of this role with py-spy.")] = None,
-) -> frame.Table:
+) -> dict[str, frame.Table]:
     """Measure three busy nodes in three zones at the autoscaler's target load, beside the last release."""
     if platform.libc_ver()[0] != "glibc":
         raise InvalidError("This benchmark replaces functions of glibc: run it on a Linux that has that library.")
@@ -84,7 +84,8 @@ def busy_nodes(
                     run.add(Cluster(title, replace(plan, wal=kind), library, stack))
                 for batch_kib in kib or _BATCHES_KIB:
                     run.compare(batch_kib, passes, profile)
-    return results.table()
+    table = results.table()
+    return {"busy-nodes": table, "busy-overview": overview(table)}
 
 
 class _Run:

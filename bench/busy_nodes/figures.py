@@ -13,6 +13,7 @@ from raylog.model.capacity import GATEWAY_FIXED_CORES, Capacity
 from raylog.model.limits import Limits
 
 CPU: Final = "CPU time per batch, µs"
+PRICE: Final = "price, $ a month"
 _TARGET_CORES: Final = {
     Role.GATEWAY: Capacity.across(price.LOAD.zones, GATEWAY_FIXED_CORES).use,
     Role.LEADER: Capacity.across(price.LOAD.zones).use,
@@ -56,6 +57,33 @@ class Results:
                 ranges = (f"{number(min(passes[title]))} to {number(max(passes[title]))}" for title in self._titles)
                 table.append([f"{name} (range)", *ranges, *[""] * len(others)])
         return table
+
+
+def overview(table: Table) -> Table:
+    """Return the manual's table, which has a row for each WAL and batch size, and compares two versions at most."""
+    (_, _, *others), *rows = table
+    cells = {name: own for name, *own in rows}
+    versions = len(others) // 2
+    columns: list[tuple[str, tuple[str, ...], int]] = [
+        ("batches per s and node", ("batches per s and node",), 0),
+        (CPU, (CPU,), 0),
+        *([(others[versions], (CPU,), 1 + versions)] if others else []),
+        *(
+            (f"{name}: p50 / p99, ms", (f"{name}: p50, ms", f"{name}: p99, ms"), 0)
+            for name in ("produce", "end to end")
+        ),
+        (PRICE, (PRICE,), 0),
+        *([(f"price of {others[0]}", (PRICE,), 1)] if others else []),
+    ]
+
+    def cell(case: str, names: tuple[str, ...], index: int) -> str:
+        return " / ".join(cells[key][index] for name in names if (key := f"{case}: {name}") in cells)
+
+    cases = dict.fromkeys(name.partition(": ")[0] for name in cells)
+    return [
+        ["", *(title for title, _, _ in columns)],
+        *([case, *(cell(case, names, index) for _, names, index in columns)] for case in cases),
+    ]
 
 
 def _cell(value: float | None) -> str:
@@ -103,7 +131,7 @@ def _figures(sample: Sample) -> Iterator[tuple[str, float]]:
 
 def _prices(sample: Sample, wal: Wal) -> Iterator[tuple[str, float]]:
     if bill := price.cheapest(sample, wal, Limits()):
-        yield "price, $ a month", bill.dollars
+        yield PRICE, bill.dollars
         yield from ((f"price: {line.cause}, $ a month", line.dollars or 0.0) for line in bill.lines)
     if bill := price.cheapest(sample, wal, price.NO_BALANCER_LIMIT):
         yield "price without the balancer's limit, $ a month", bill.dollars

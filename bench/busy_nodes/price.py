@@ -5,39 +5,26 @@ The price holds only for a sample at the target load, because nodes at another l
 
 import sys
 from collections.abc import Iterator
-from dataclasses import dataclass, fields, replace
+from dataclasses import replace
 from typing import Final
 
 from bench.busy_nodes.plan import GROUPS, Role, Sample, Wal
 from raylog.costs import needs, prices
 from raylog.costs.bill import MONTH_S, Bill, Load, bill
 from raylog.costs.file_systems import FileUse, provision
-from raylog.costs.measured import MEDIAN, TLS_ALLOWANCE, Coefficients, CpuCost, RoleCosts
+from raylog.costs.measured import MEDIAN, BusyNode
 from raylog.costs.sizing import Processes, smallest_layout
 from raylog.costs.traffic import Workload
 from raylog.model.limits import Limits
 from raylog.model.limits.units import MIB
-from raylog.model.wal_kinds import WalKind
 from raylog.storage.wals.wal_class import parse_wal_class
 
 LOAD: Final = Load(peak_mib_s=300, average_mib_s=300, fanout=GROUPS, retention_s=72 * 3600, zones=3, compression=0.2)
 NO_BALANCER_LIMIT: Final = Limits.from_mapping({"balance.leader_bytes_max": sys.maxsize})
 """Sizes the leaders by their CPU time alone."""
 
-# The benchmark's files are in memory, so the CPU time of the kernel's file system and of the S3 client is assumed.
-_FILE_OPERATION_S: Final = 30e-6
-_FILE_GB_S: Final = 0.5
-_BUCKET_GB_S: Final = 2.3
 _FENCE_READ_BYTES: Final = 4096
 """The file server reads a whole block."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class _Sampled(Coefficients):
-    costs: RoleCosts
-
-    def roles(self, wal_kind: WalKind) -> RoleCosts:
-        return self.costs
 
 
 def cheapest(sample: Sample, wal: Wal, limits: Limits) -> Bill | None:
@@ -57,8 +44,7 @@ def _bills(sample: Sample, wal: Wal, limits: Limits) -> Iterator[Bill]:
         batch_bytes=setup.batch_bytes,
         retention_s=LOAD.retention_s,
     )
-    costs = RoleCosts(gateway=_cpu_cost(sample, wal, Role.GATEWAY), leader=_cpu_cost(sample, wal, Role.LEADER))
-    measured = _Sampled(costs=costs, **{each.name: getattr(MEDIAN, each.name) for each in fields(MEDIAN)})
+    measured = replace(MEDIAN, busy_nodes={wal.value: {sample.batch_bytes: _busy_node(sample)}})
     total, samples_hz = sample.total, peak.bytes_s / sample.produced_bytes
     for machine in region.machines:
         layout = smallest_layout(
@@ -87,11 +73,13 @@ def _bills(sample: Sample, wal: Wal, limits: Limits) -> Iterator[Bill]:
         yield bill(need, region)
 
 
-def _cpu_cost(sample: Sample, wal: Wal, role: Role) -> CpuCost:
-    """Attribute all of a role's CPU time to its batches. It includes TLS, which the estimate would add again."""
-    counts = sample.counts[role]
-    if wal is not Wal.OBJECT:  # a sample has too few flushes to count their bytes
-        counts = counts._replace(bucket_bytes=sample.produced_bytes if role is Role.LEADER else 0)
-    for_bytes_s = (_FILE_GB_S * (counts.written_bytes + counts.read_bytes) + _BUCKET_GB_S * counts.bucket_bytes) / 1e9
-    cpu_s = counts.cpu_s + _FILE_OPERATION_S * counts.file_operations + for_bytes_s
-    return CpuCost(cores=0.0, batch_ms=1000 * cpu_s / sample.batches / TLS_ALLOWANCE, gb_s=0.0)
+def _busy_node(sample: Sample) -> BusyNode:
+    gateway_us, leader_us = (1e6 * sample.counts[role].cpu_s / sample.batches for role in (Role.GATEWAY, Role.LEADER))
+    return BusyNode(
+        batches_hz=sample.batches / sample.seconds / sample.shape.nodes,
+        gateway_us=gateway_us,
+        leader_us=leader_us,
+        lowest_us=gateway_us + leader_us,
+        highest_us=gateway_us + leader_us,
+        file_operations=sample.total.file_operations / sample.batches,
+    )

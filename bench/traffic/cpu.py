@@ -1,8 +1,8 @@
 """The command behind ``make bench NAME=cpu``: a cluster's CPU time per process, per batch and per GB.
 
 The steady loads differ in their rate and in their number of batches, so a least-squares fit separates the three parts.
-The light load is reported apart, because its records do not go through the bucket. A file WAL has its own loads
-and results, with and without the relay.
+The light load is reported apart, because its records do not go through the bucket. The topic has an object WAL.
+``bench.busy_nodes`` measures a file WAL.
 """
 
 import statistics
@@ -10,7 +10,6 @@ import sys
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from enum import StrEnum
 from pathlib import Path
 from typing import Annotated, Final
 
@@ -22,15 +21,7 @@ from bench.traffic.cases import Case
 from bench.traffic.clusters import enter_hosts, fail, measure_all
 from bench.traffic.measurement import Measurement, Window
 from bench.traffic.processes import Role
-from bench.traffic.wire import crossing_bytes
 from tests.hosts.host import PROJECT
-
-
-class Wal(StrEnum):
-    OBJECT = "object"
-    FILE = "file"
-    RELAY = "relay"
-
 
 STEADY: Final = (
     Case(name="heavy", mib_per_s=20, partitions=6),
@@ -38,17 +29,6 @@ STEADY: Final = (
     Case(name="many-batches", mib_per_s=10),
 )
 LIGHT: Final = Case(name="light", mib_per_s=0.9)
-_FILE_LOADS: Final = (
-    Case(name="heavy", wal="file", rotates_groups=True, mib_per_s=18, partitions=4),
-    Case(name="few-batches", wal="file", rotates_groups=True, mib_per_s=6, partitions=4),
-    Case(name="many-batches", wal="file", rotates_groups=True, mib_per_s=6, partitions=12),
-)
-"""Fewer batches than in ``STEADY``, which would saturate two cores."""
-_LOADS: Final = {
-    Wal.OBJECT: (*STEADY, LIGHT),
-    Wal.FILE: _FILE_LOADS,
-    Wal.RELAY: tuple(replace(load, has_relay=True) for load in _FILE_LOADS),
-}
 _ROUNDS: Final = 3
 _WINDOW: Final = Window(warm_up_s=5, seconds=12, awaits_compaction=False)
 _DATA_PATH: Final = (Role.GATEWAY, Role.LEADER)
@@ -56,14 +36,13 @@ _BACKGROUND: Final = (Role.CONTROLLER, Role.OTHER)
 
 
 def cpu(
-    wal: Annotated[Wal, typer.Option(help="The topic's WAL; 'relay' is a file WAL with the relay.")] = Wal.OBJECT,
     rounds: Annotated[int, typer.Option(min=1, help="How often to run each load.")] = _ROUNDS,
     sources: Annotated[
         Path, typer.Option(exists=True, file_okay=False, help="The checkout that the nodes run, after 'make compile'.")
     ] = PROJECT,
 ) -> None:
     """Measure the CPU time of three nodes in three zones at several loads, and separate its parts."""
-    loads = _LOADS[wal]
+    loads = (*STEADY, LIGHT)
     cases = [replace(load, name=f"{load.name}-{number}") for number in range(rounds) for load in loads]
     enter_hosts("bench.traffic.cpu", cases)
     seen = list(measure_all(cases, _WINDOW, sources.resolve()))
@@ -76,8 +55,7 @@ def cpu(
     table = [["figure", "median", "lowest", "highest"]]
     table += [[name, *(f"{pick(own):.3g}" for pick in (statistics.median, min, max))] for name, own in values.items()]
     is_kept = rounds == _ROUNDS and sources.resolve() == PROJECT
-    section = "cpu" if wal is Wal.OBJECT else f"cpu-{wal}"
-    report.finish(section, table, " ".join(("python -m bench.traffic.cpu", *sys.argv[1:])), is_kept=is_kept)
+    report.finish("cpu", table, " ".join(("python -m bench.traffic.cpu", *sys.argv[1:])), is_kept=is_kept)
 
 
 def fit(loads: Sequence[tuple[float, float]], cores: Sequence[float]) -> tuple[float, float, float]:
@@ -93,11 +71,6 @@ def _figures(by_load: dict[str, Measurement]) -> Iterator[tuple[str, float]]:
         yield f"{name}: MB/s", 1000 * gb_s
         yield f"{name}: batches per s", batches_hz
         yield f"{name}: bucket requests per s", seen.counted.bucket_requests.total() / seen.seconds
-        yield f"{name}: fetches per s", _requests_hz(seen, "Fetch")
-        yield f"{name}: zones that read a partition", seen.reading_zones
-        yield f"{name}: between zones, per byte", crossing_bytes(seen.link_bytes) / seen.produced_bytes
-        for role in _DATA_PATH:
-            yield f"{name}: {role}, cores", _cores(seen, role)
         yield f"{name}: gateways and leaders, cores", _cores(seen, *_DATA_PATH)
         yield f"{name}: clients, cores", seen.clients_cpu_s / seen.seconds
         yield f"{name}: machine busy, %", 100 * seen.machine_busy

@@ -14,7 +14,7 @@ from raylog.costs import peers
 from raylog.costs.bill import MONTH_S, ROOT_VOLUME_GIB, Bill, ColdNeed, Load, Need, bill
 from raylog.costs.cold import ColdRule, cold_assumptions, cold_class, cold_need, retained_objects_hz
 from raylog.costs.file_systems import FileUse, provision
-from raylog.costs.measured import CPU, HIGH, LOW, MEDIAN, TLS_ALLOWANCE, Coefficients
+from raylog.costs.measured import CPU, HIGH, LOW, MEDIAN, Coefficients
 from raylog.costs.prices import Fee, Machine, Region
 from raylog.costs.sizing import ARM_ALLOWANCE, NODES_MAX, Processes, leaders_needed, smallest_layout, utilisation
 from raylog.costs.traffic import Layout, Traffic, Workload, traffic
@@ -172,7 +172,11 @@ def _need(load: Load, setup: Setup, layout: Layout, machine: Machine, region: Re
     )
     if setup.file_system is not None:
         size = provision(region.file_system(setup.file_system), traffic(peak, layout, region).files)
-        warnings = (*need.warnings, *size.warnings(), *_relay_warnings(peak, layout))
+        warnings = (
+            *need.warnings,
+            *size.warnings(),
+            *_relay_warnings(_workload(load, setup, load.average_mib_s), layout),
+        )
         need = replace(need, file_system=size, warnings=warnings)
     if setup.cold is None:
         return need
@@ -209,12 +213,14 @@ def _node_assumptions(peak: Workload, layout: Layout, machine: Machine, region: 
         f"At the peak{', after the loss of a zone,' if peak.zones > 1 else ''} the busiest node uses "
         f"{used.network:.0%} of its baseline network bandwidth and {used.cpu:.0%} of its CPUs."
     )
-    for_arm = f", and {ARM_ALLOWANCE - 1:.0%} more for Arm, which has not been measured" if machine.is_arm else ""
-    yield f"CPU time is as measured on {CPU}, with {TLS_ALLOWANCE - 1:.0%} more for TLS{for_arm}."
+    for_arm = f". Arm has not been measured, and gets {ARM_ALLOWANCE - 1:.0%} more" if machine.is_arm else ""
+    yield f"CPU time is as measured on {CPU}, and allows for TLS{for_arm}."
+    if layout.wal.has_own_storage:
+        yield "The CPU time per batch is that of busy nodes. A node with CPU time to spare needs more for each batch."
     if peak.consumers:
         yield (
-            f"Apart from reading records, each of {peak.consumers:,} consumers sends heartbeats, and polls "
-            f"{layout.leaders_per_consumer(peak):.0f} of the leader processes twice a second."
+            f"Apart from reading records, each of {peak.consumers:,} consumers sends heartbeats, and fetches from "
+            f"{layout.brokers_per_consumer(peak):.0f} of the brokers twice a second."
         )
     if peak.commits_hz:
         yield (
@@ -226,8 +232,6 @@ def _node_assumptions(peak: Workload, layout: Layout, machine: Machine, region: 
             "One node is the Ray head. It serves clients, but runs no leader processes. With --leaders, it must "
             "advertise no CPUs to Ray for that."
         )
-    if layout.wal.has_own_storage:
-        yield "Each batch is assumed to cause its own fetches and commit, which overstates the nodes for small batches."
     match layout.wal.kind:
         case "file" if layout.has_wal_volumes:
             yield (
@@ -253,13 +257,13 @@ def _partition_warnings(peak: Workload, layout: Layout, machine: Machine, region
         )
 
 
-def _relay_warnings(peak: Workload, layout: Layout) -> Iterator[str]:
-    if peak.zones > 1 and not layout.relay:
+def _relay_warnings(load: Workload, layout: Layout) -> Iterator[str]:
+    if load.zones > 1 and not layout.relay:
         yield "Records cross zones over sockets. Add --relay to pass them through the file system."
-    elif peak.zones > 1 and not layout.relays(peak):
+    elif load.zones > 1 and not layout.relays(load):
         yield (
-            f"Warning: batches below {layout.limits.relay.chunk_bytes_min / KIB:g} KiB are priced as crossing zones "
-            "over sockets, because the relay takes them only if several leave together."
+            f"Warning: batches below {layout.relayed_bytes_min(load) / KIB:g} KiB are priced as crossing zones over "
+            "sockets, because at this load the relay takes them only if several leave together."
         )
 
 

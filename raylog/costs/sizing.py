@@ -10,9 +10,9 @@ from bisect import bisect_left
 from dataclasses import dataclass, replace
 from typing import Final
 
-from raylog.costs.measured import COMMIT, FANOUT, IDLE_CONSUMER, IDLE_CONSUMER_LEADERS, TLS_ALLOWANCE, Coefficients
+from raylog.costs.measured import COMMIT, FANOUT, IDLE_CONSUMER, TLS_ALLOWANCE, Coefficients
 from raylog.costs.prices import Machine, Region
-from raylog.costs.traffic import Layout, Traffic, Workload, traffic
+from raylog.costs.traffic import Layout, Traffic, Workload, traffic, updates_hz_max
 from raylog.model.capacity import BUSY_MAX, Capacity
 from raylog.model.config import ClusterConfig
 from raylog.model.limits import Limits
@@ -21,8 +21,6 @@ from raylog.model.load import weight
 from raylog.storage.wals.wal_class import WalClass
 
 NODES_MAX: Final = 3000
-FETCHES_HZ_MAX: Final = 8
-"""How often one group's fetches find records in a busy partition."""
 ARM_ALLOWANCE: Final = 1.25
 """A multiplier for the measured CPU time. It is an assumption, because no benchmark has used an Arm machine."""
 
@@ -129,19 +127,18 @@ def _allowance(machine: Machine) -> float:
 def _gateway_cpus(peak: Workload, layout: Layout) -> float:
     """Return the gateways' variable CPU time, assuming that producing a byte costs as much as consuming it once."""
     records = layout.roles.gateway.variable_cores(peak.bytes_s, peak.batch_bytes) * (1 + peak.fanout) / (1 + FANOUT)
-    return records + _consumer_cpus(peak, layout, IDLE_CONSUMER.gateway_us, COMMIT.gateway_us)
+    idle_us = IDLE_CONSUMER.gateway_us * layout.brokers_per_consumer(peak)
+    return records + _consumer_cpus(peak, idle_us, COMMIT.gateway_us)
 
 
 def _leader_cpus(peak: Workload, layout: Layout) -> float:
-    records = layout.roles.leader_cores(peak.bytes_s, peak.batch_bytes, peak.tail_reads)
-    return records + _consumer_cpus(peak, layout, IDLE_CONSUMER.leader_us, COMMIT.leader_us)
+    records = layout.roles.leader_cores(peak.bytes_s, peak.batch_bytes, layout.feeds(peak))
+    return records + _consumer_cpus(peak, IDLE_CONSUMER.leader_us, COMMIT.leader_us)
 
 
-def _consumer_cpus(peak: Workload, layout: Layout, idle_us: float, commit_us: float) -> float:
-    """Return one role's CPU time for idle consumers and commits, before the allowance for TLS. A consumer's time is
-    assumed to grow with the leaders that it polls, beyond those in the benchmark."""
-    factor = max(1.0, layout.leaders_per_consumer(peak) / IDLE_CONSUMER_LEADERS)
-    return (peak.consumers * factor * idle_us + peak.commits_hz * commit_us) / 1e6 / TLS_ALLOWANCE
+def _consumer_cpus(peak: Workload, idle_us: float, commit_us: float) -> float:
+    """Return one role's CPU time for idle consumers and commits, before the allowance for TLS."""
+    return (peak.consumers * idle_us + peak.commits_hz * commit_us) / 1e6 / TLS_ALLOWANCE
 
 
 def _gateways_needed(peak: Workload, machine: Machine, layout: Layout) -> float:
@@ -156,12 +153,12 @@ def leaders_needed(peak: Workload, machine: Machine, layout: Layout, region: Reg
 
     A leader is limited by its one core, and by the load at which the balancer moves partitions away from it.
     """
-    measured, batches_hz = layout.roles, peak.bytes_s / peak.batch_bytes
+    measured, batches_hz = layout.roles, peak.batches_hz
     cores = (_leader_cpus(peak, layout) + layout.all_leaders * measured.leader.cores) * _allowance(machine)
     received_bytes_s = peak.bytes_s / (peak.zones if traffic(peak, layout, region).path == "bucket" else 1)
-    sent_bytes_s = peak.bytes_s * peak.tail_reads if layout.wal.has_own_storage else 0.0
-    fetches_hz = peak.fanout * min(batches_hz, peak.partitions * FETCHES_HZ_MAX)
-    load = weight(received_bytes_s, sent_bytes_s, batches_hz + fetches_hz)
+    sent_bytes_s = peak.bytes_s * layout.feeds(peak) if layout.wal.has_own_storage else 0.0
+    updates_hz = layout.feeds(peak) * min(batches_hz, peak.partitions * updates_hz_max(layout.wal, layout.limits))
+    load = weight(received_bytes_s, sent_bytes_s, batches_hz + updates_hz)
     return Capacity.across(peak.zones).needed(max(cores, load / layout.limits.balance.leader_bytes_max))
 
 

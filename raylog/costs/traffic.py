@@ -11,12 +11,13 @@ so a node uploads only for the leaders whose partner it is.
 
 import math
 from dataclasses import dataclass, field
-from typing import Final, Literal
+from typing import Final, Literal, NamedTuple
 
 from raylog.costs.file_systems import FileUse
-from raylog.costs.measured import MEDIAN, Coefficients, RoleCosts
+from raylog.costs.measured import BUSY_RELAY, FAR_FEEDS, MEDIAN, TLS_ALLOWANCE, Coefficients, RoleCosts, interpolate
 from raylog.costs.prices import Region
 from raylog.model.limits import Limits
+from raylog.model.runtime.rounds import WRITE_SHARE
 from raylog.model.settings.zone_prices import ZonePrices
 from raylog.partition.compaction import WINDOW_JOBS_MAX
 from raylog.storage import common_moment
@@ -40,8 +41,11 @@ _PACKET_OVERHEAD: Final = 1.01
 """Bytes on the wire per payload byte of a large transfer."""
 _HEDGED_SHARE: Final = 0.02
 """The fraction of an object WAL's bytes that are sent twice (``raylog.storage.stores.race``)."""
+_ROUNDS_CORES: Final = 0.2
+"""The predicted load from which a process works in rounds. The prediction assumes rounds, so the real load is then
+about half as high again."""
 _POINTER_BYTES: Final = 360
-"""Cross-zone bytes each time that a batch is relayed: its pointer, the small frames around it, and TCP/IP headers."""
+"""Cross-zone bytes for a batch that is relayed alone: its pointer, the small frames around it, and TCP/IP headers."""
 _FALLBACK_SHARE: Final = 0.0025
 """The fraction of relayed bytes that take the socket after a slow write or read, fitted to the simulation."""
 _BLOCK_BYTES: Final = 4096
@@ -49,15 +53,27 @@ _BLOCK_BYTES: Final = 4096
 _ZONES_WAL_PUT_S: Final = 0.006
 """The modelled PUT latency of S3 Express. Until a record's first PUT completes, a zones WAL includes the record again
 in every further write."""
-_IDLE_FETCHES_HZ: Final = 2
+_IDLE_POLLS_HZ: Final = 2
+"""How often a gateway's standing poll of a feed ends without records."""
 _HEARTBEATS_HZ: Final = 1 / 3
-"""The defaults of Java's and librdkafka's consumers."""
+"""The default of Java's and librdkafka's consumers."""
 _COMMIT_BYTES: Final = 600
 """About the size of a batch with six committed offsets."""
 _COMMIT_REQUEST_BYTES: Final = 250
 """About what those offsets and the member's names add to ``_EXCHANGE_BYTES``."""
 _OFFSETS_PARTITIONS: Final = 50
 """The default of ``offsets.topic.num.partitions``, and so the most leaders that coordinate groups."""
+
+
+def readers(groups: float, places: int) -> float:
+    """Return how many zones or gateways consume a partition, if each group's consumer of it is in a random one."""
+    return min(groups, places * (1 - math.pow(1 - 1 / places, max(1.0, groups))))
+
+
+def updates_hz_max(wal: WalClass, limits: Limits) -> float:
+    """Return how often a busy leader's feed can bring a partition's new records: once per round, or per slot."""
+    interval_ms = limits.rounds.length_ms_max if wal.has_own_storage else wal.flush_policy.interval_ms
+    return 1000 / interval_ms if interval_ms else math.inf
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -79,21 +95,17 @@ class Workload:
     commits_hz: float = 0.0
 
     @property
+    def batches_hz(self) -> float:
+        return self.bytes_s / self.batch_bytes
+
+    @property
     def cross_zone_share(self) -> float:
         """The fraction of a client's traffic that belongs to partitions whose leader is in a different zone."""
         return (self.zones - 1) / self.zones
 
     @property
     def reading_zones(self) -> float:
-        if self.zones_per_partition is not None:
-            return self.zones_per_partition
-        return min(self.fanout, self.zones * (1 - math.pow(self.cross_zone_share, max(1.0, self.fanout))))
-
-    @property
-    def tail_reads(self) -> float:
-        """How often the leader of a file or zones WAL sends each byte: to each consumer in its own zone, and once to
-        each other zone that has a consumer."""
-        return self.fanout / self.zones + self.reading_zones * self.cross_zone_share
+        return readers(self.fanout, self.zones) if self.zones_per_partition is None else self.zones_per_partition
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -135,18 +147,53 @@ class Layout:
     def has_wal_volumes(self) -> bool:
         return self.wal.is_on_file_system and not self.has_shared_wal
 
-    def relays(self, load: Workload) -> bool:
-        """Return whether records use the relay. Each request is assumed to have one batch, and to leave alone."""
-        return self.relay and load.zones > 1 and load.batch_bytes >= self.limits.relay.chunk_bytes_min
+    def works_in_rounds(self, load: Workload) -> bool:
+        """Return whether the busier role is short of CPU time."""
+        roles = self.roles
+        cores = max(
+            role.cores + role.variable_cores(load.bytes_s, load.batch_bytes) / processes
+            for role, processes in ((roles.gateway, self.all_gateways), (roles.leader, self.all_leaders))
+        )
+        return self.limits.rounds.length_ms_max > 0 and cores * TLS_ALLOWANCE >= _ROUNDS_CORES
 
-    def leaders_per_consumer(self, load: Workload) -> float:
-        """Return how many leaders a consumer polls, if its partitions are spread over as many as possible."""
+    def relayed_bytes_min(self, load: Workload) -> int:
+        """Return the smallest batch that uses the relay even if it leaves alone."""
+        relay = self.limits.relay
+        return relay.round_chunk_bytes_min if self.works_in_rounds(load) else relay.chunk_bytes_min
+
+    def relays(self, load: Workload) -> bool:
+        return self.relay and load.zones > 1 and load.batch_bytes >= self.relayed_bytes_min(load)
+
+    def leaders_per_broker(self, load: Workload) -> float:
+        """Return the number of leaders whose partner a broker is."""
+        return self.all_leaders * min(1.0, load.zones / self.nodes)
+
+    def brokers_per_consumer(self, load: Workload) -> float:
+        """Return how many brokers a consumer fetches from, if its partitions are spread over as many as possible."""
         assigned = load.partitions * load.fanout / max(1, load.consumers)
-        return max(1.0, min(assigned, load.partitions, self.all_leaders))
+        return max(1.0, min(assigned, load.partitions, self.nodes / load.zones))
+
+    def zone_feeds(self, load: Workload) -> float:
+        """Return how many of one zone's gateways follow a partition."""
+        if not load.fanout:
+            return 0.0
+        per_reading_zone = readers(load.fanout, load.zones * self.gateways) / readers(load.fanout, load.zones)
+        return load.reading_zones / load.zones * per_reading_zone
+
+    def far_feeds(self, load: Workload) -> float:
+        """Return how many gateways of other zones follow a partition at its leader. If that takes its records across
+        zones on a socket, only each zone's owner does."""
+        if self.wal.has_own_storage and not self.relay:
+            return load.reading_zones * load.cross_zone_share
+        return self.zone_feeds(load) * (load.zones - 1)
+
+    def feeds(self, load: Workload) -> float:
+        """Return the number of gateways to which a leader sends each batch, or with an object WAL its read plan."""
+        return self.zone_feeds(load) + self.far_feeds(load)
 
     @property
     def roles(self) -> RoleCosts:
-        return self.measured.roles(self.wal.kind)
+        return self.measured.roles(self.wal.kind, has_relay=self.relay)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -269,7 +316,7 @@ def _slots(load: Workload, layout: Layout, uploads: _Objects) -> _Objects:
     """
     bytes_s = load.bytes_s - uploads.bytes_s
     leaders = min(layout.all_leaders, load.partitions)
-    batches_hz = load.bytes_s / load.batch_bytes / leaders
+    batches_hz = load.batches_hz / leaders
     policy = layout.wal.flush_policy
     hz = leaders * min(batches_hz, max(1000 / policy.interval_ms, bytes_s / leaders / policy.max_bytes))
     return _Objects(bytes_s, hz, _runs(load, bytes_s, hz, load.partitions / leaders))
@@ -320,33 +367,69 @@ def _consumer_reads(load: Workload, layout: Layout, uploads: _Objects, slots: _O
 
 
 def _far_bytes_s(load: Workload, layout: Layout, uploads: _Objects) -> tuple[float, float]:
-    """Return the records' bytes per second that gateways send to leaders in other zones, and that they fetch there."""
-    far_bytes_s = load.bytes_s * load.cross_zone_share
-    fetched = far_bytes_s * load.reading_zones if layout.wal.has_own_storage else 0.0
-    return max(0.0, far_bytes_s - uploads.bytes_s), fetched
+    """Return the records' bytes per second that gateways send to leaders in other zones, and that feeds bring back."""
+    fed = load.bytes_s * layout.far_feeds(load) if layout.wal.has_own_storage else 0.0
+    return max(0.0, load.bytes_s * load.cross_zone_share - uploads.bytes_s), fed
+
+
+class _RelayUse(NamedTuple):
+    """What the relay needs per second, beyond one write and one read of the records' own bytes."""
+
+    writes_hz: float = 0.0
+    written_bytes_s: float = 0.0
+    read_bytes_s: float = 0.0
+    between_zones_bytes_s: float = 0.0
+
+
+def _relay_use(load: Workload, layout: Layout, uploads: _Objects) -> _RelayUse:
+    """Without rounds, each batch is relayed alone. With them, the sharing and the gaps in reads are as measured."""
+    if not layout.relays(load):
+        return _RelayUse()
+    produced_hz, fed_hz = (bytes_s / load.batch_bytes for bytes_s in _far_bytes_s(load, layout, uploads))
+    if not layout.works_in_rounds(load) or load.batch_bytes > max(BUSY_RELAY):
+        writes_hz = produced_hz if layout.has_shared_wal else produced_hz + fed_hz
+        crossing_bytes = _POINTER_BYTES + _FALLBACK_SHARE * load.batch_bytes
+        padding_bytes_s = writes_hz * _BLOCK_BYTES
+        return _RelayUse(writes_hz, padding_bytes_s, padding_bytes_s, (produced_hz + fed_hz) * crossing_bytes)
+    far = 2 / 3 + FAR_FEEDS  # how often the benchmark relayed each batch
+    by_size = (
+        (writes, (written - 1 - 2 / 3) * size_bytes, (read - far) * size_bytes, crossing * size_bytes)
+        for size_bytes, (writes, written, read, crossing) in BUSY_RELAY.items()
+    )
+    per_batch = (interpolate([*BUSY_RELAY], values, load.batch_bytes) for values in zip(*by_size, strict=True))
+    return _RelayUse(*(max(0.0, value) * (produced_hz + fed_hz) / far for value in per_batch))
 
 
 def _files(load: Workload, layout: Layout, uploads: _Objects) -> FileUse:
-    """Predict the use of the regional file system (docs/internals/zones.md). Only batches below a block are assumed to
-    share a write."""
-    produced, fetched = _far_bytes_s(load, layout, uploads) if layout.relays(load) else (0.0, 0.0)
-    to_wal, to_rings = (load.bytes_s, produced) if layout.has_shared_wal else (0.0, produced + fetched)
-    commits_hz = load.commits_hz if layout.has_shared_wal else 0.0
-    writes_hz = (to_wal + to_rings) / max(load.batch_bytes, _BLOCK_BYTES) + commits_hz
+    """Predict the use of the regional file system (docs/internals/zones.md)."""
+    produced, fed = _far_bytes_s(load, layout, uploads) if layout.relays(load) else (0.0, 0.0)
+    relay = _relay_use(load, layout, uploads)
     rings = (layout.all_gateways + layout.all_leaders) * layout.limits.relay.ring_bytes if layout.relay else 0
-    wals = layout.all_leaders * layout.wal.limits.capacity_bytes if layout.has_shared_wal else 0
+    if layout.has_shared_wal:
+        written_bytes_s = load.bytes_s + load.commits_hz * _COMMIT_BYTES + produced
+        wal_writes_hz, wals = _wal_writes_hz(load, layout), layout.all_leaders * layout.wal.limits.capacity_bytes
+    else:
+        written_bytes_s, wal_writes_hz, wals = produced + fed, 0.0, 0
     return FileUse(
-        written_bytes_s=to_wal + to_rings * (1 + _BLOCK_BYTES / load.batch_bytes) + commits_hz * _COMMIT_BYTES,
-        read_bytes_s=produced + fetched + writes_hz * _BLOCK_BYTES,
-        writes_hz=writes_hz,
+        written_bytes_s=written_bytes_s + relay.written_bytes_s,
+        read_bytes_s=produced + fed + relay.read_bytes_s + wal_writes_hz * _BLOCK_BYTES,
+        writes_hz=wal_writes_hz + relay.writes_hz,
         stored_bytes=rings + wals,
     )
 
 
+def _wal_writes_hz(load: Workload, layout: Layout) -> float:
+    """A leader writes at most once per write round. Without rounds it writes about as rarely, because batches wait for
+    the write in flight."""
+    round_s = WRITE_SHARE * layout.limits.rounds.length_ms_max / 1000
+    return min(load.batches_hz + load.commits_hz, layout.all_leaders / round_s if round_s else math.inf)
+
+
 def _between_zones(load: Workload, layout: Layout, uploads: _Objects, slots: _Objects) -> float:
-    records = sum(_far_bytes_s(load, layout, uploads))
     if layout.relays(load):
-        records *= _FALLBACK_SHARE + _POINTER_BYTES / load.batch_bytes
+        records = _relay_use(load, layout, uploads).between_zones_bytes_s
+    else:
+        records = sum(_far_bytes_s(load, layout, uploads))
     descriptions = uploads.bytes_s / load.batch_bytes * _REFERENCE_BYTES
     exchanges_hz = uploads.hz * uploads.leaders
     if not layout.wal.has_own_storage:
@@ -360,7 +443,8 @@ def _between_zones(load: Workload, layout: Layout, uploads: _Objects, slots: _Ob
 
 def _consumers_between_zones(load: Workload, layout: Layout) -> float:
     """Return the bytes per second of idle polls, heartbeats and commits for leaders in other zones."""
-    idle_hz = load.consumers * (_IDLE_FETCHES_HZ * layout.leaders_per_consumer(load) + _HEARTBEATS_HZ)
+    gateways = min(load.consumers * layout.brokers_per_consumer(load), layout.all_gateways)
+    idle_hz = gateways * layout.leaders_per_broker(load) * _IDLE_POLLS_HZ + load.consumers * _HEARTBEATS_HZ
     bytes_s = (idle_hz + load.commits_hz) * _EXCHANGE_BYTES + load.commits_hz * _COMMIT_REQUEST_BYTES
     return bytes_s * load.cross_zone_share
 

@@ -22,7 +22,7 @@ from raylog.model.sent import sent
 PRODUCER_RESOURCE: Final = 105
 """A Raylog-specific resource type, for which DescribeConfigs returns the result of ``ControllerClient.producers``."""
 REQUEST_BYTES: Final = 8 * 1024
-"""The weight of a request: it costs a leader about as much time as handling this many bytes."""
+"""The weight of a request: it costs a leader at least as much time as handling this many bytes."""
 SATURATED: Final = 0.8
 """The fraction of time from which a busy event loop counts as saturated."""
 _WAIT_RATIO_MAX: Final = 32

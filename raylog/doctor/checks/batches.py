@@ -13,7 +13,7 @@ from raylog.model.small_batches import SMALL_BYTES, SmallBatches, summarise
 _BATCHES_HZ_MIN: Final = 500
 """Fewer small batches in the whole cluster take only a fraction of a CPU, so merging them would save no node."""
 _BATCH_S: Final = sum(SMALL_OBJECT_BATCH) / 1e6
-"""An object WAL's CPU time serves for all classes. It is the lowest."""
+"""An object WAL's CPU time serves for all classes."""
 _NAMED_MAX: Final = 5
 
 

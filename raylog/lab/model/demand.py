@@ -13,7 +13,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from raylog.costs.measured import FANOUT, MEDIAN
-from raylog.costs.sizing import ARM_ALLOWANCE, FETCHES_HZ_MAX
+from raylog.costs.sizing import ARM_ALLOWANCE
+from raylog.costs.traffic import readers, updates_hz_max
 from raylog.lab.model.scenario import Floats, Ids, Load, Scenario, Topic
 from raylog.model.settings.topic_config import effective
 from raylog.storage.wals.wal_class import WalClass
@@ -86,8 +87,13 @@ class Demand:
         may_upload = np.array([zones > 1 and one.produce_path != "leader" for one in configs])
         self.is_uploaded = is_object & may_upload[self.topic]
         """Whether records cross zones through the bucket, without passing through the leader."""
-        far_reads = ~is_object * np.minimum(self.groups, zones) * (1 - 1 / zones)
-        self.tail_reads: Floats = ~self.is_uploaded * self.groups / zones + far_reads
+        zone_feeds = self._by_load([readers(load.groups / zones, scenario.gateways_per_node) for load in self._loads])
+        by_owners = np.minimum(self.groups, zones) * (1 - 1 / zones)
+        far_feeds = np.where(is_object | scenario.relay, zone_feeds * (zones - 1), by_owners)
+        far_reads = ~is_object * far_feeds
+        self._feeds: Floats = zone_feeds + far_feeds
+        self._updates_hz_max: Floats = np.array([updates_hz_max(one, scenario.limits) for one in classes])[self.wal]
+        self.tail_reads: Floats = ~self.is_uploaded * zone_feeds + far_reads
         """How often the leader sends each byte from its tail cache. Uploads bypass that cache."""
         crossing = ~self.is_uploaded * (1 - 1 / zones) + far_reads
         copies = [_network_copies(one, scenario) for one in classes]
@@ -105,7 +111,7 @@ class Demand:
         kinds = self.load * len(wals) + self.wal
         for kind, first in zip(*np.unique(kinds, return_index=True), strict=True):
             streams, batch_bytes = kinds == kind, self.batch_bytes[first]
-            roles = MEDIAN.roles(wals[self.wal[first]].kind)
+            roles = MEDIAN.roles(wals[self.wal[first]].kind, has_relay=scenario.relay)
             self.gateway_s[streams] = factor * roles.gateway.variable_cores(1, batch_bytes) / (1 + FANOUT)
             self.leader_s[streams] = factor * roles.leader_cores(1, batch_bytes, self.tail_reads[first])
         self.node_fixed = factor * MEDIAN.node_cores + scenario.gateways_per_node * self.gateway_fixed
@@ -153,9 +159,9 @@ class Demand:
         return self._readers if is_usual else self._readers * self._by_load(offer.read_factors)
 
     def requests_hz(self, rates: Floats) -> Floats:
-        """Return the appends and fetches that leaders count at these rates."""
+        """Return the appends and the feeds' updates that leaders count at these rates."""
         batches_hz = rates / self.batch_bytes
-        return batches_hz + self.groups * np.minimum(batches_hz, FETCHES_HZ_MAX)
+        return batches_hz + self._feeds * np.minimum(batches_hz, self._updates_hz_max)
 
 
 def _network_copies(wal: WalClass, scenario: Scenario) -> int:

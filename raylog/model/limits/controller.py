@@ -62,7 +62,7 @@ class BalanceLimits:
     the controller."""
     half_life_s: float = 30.0
     """Half-life of the moving average of load: a sample of this age has half the weight of a new one."""
-    leader_bytes_max: int = 128 * MIB
+    leader_bytes_max: int = 384 * MIB
     """Capacity of a leader process, in weighted bytes per second (bytes in and out, plus 8 KiB per request). Load above
     this is moved to leaders with spare capacity."""
     gateway_use_max: float = 0.8

@@ -12,7 +12,7 @@ import pytest
 
 from bench.busy_nodes import price, virtual_time
 from bench.busy_nodes.__main__ import busy_nodes
-from bench.busy_nodes.figures import CPU, Results
+from bench.busy_nodes.figures import CPU, Results, overview
 from bench.busy_nodes.plan import Counts, Role, Sample, Shape, Wal
 from raylog.model.errors import InvalidError
 from raylog.model.limits import Limits
@@ -102,6 +102,9 @@ def test_the_table_divides_the_medians_of_the_passes() -> None:
     assert header == ["figure", "new", "old", "over old"]
     assert [f"relay 16 KiB: {CPU}", "500", "2,000", "0.25"] in rows
     assert [f"relay 16 KiB: {CPU} (range)", "300 to 1,100", "2,000 to 2,000", ""] in rows
+    titles, case = overview([header, *rows])
+    assert case == ["relay 16 KiB", "6,000", "500", "0.25", "10.0 / 10.0", "20.0 / 20.0", "", ""]
+    assert (titles[3], titles[-1]) == ("over old", "price of old")
 
 
 @pytest.mark.parametrize("limit", ["relay.ring_bytes", "relay.ring_bytes=much", "relay.rings=1"])
@@ -131,7 +134,7 @@ def test_roles_that_share_a_cpu_each_see_the_utilisation_of_their_own_core(tmp_p
 def test_each_wal_yields_its_figures(wal: Wal, expected: list[str], absent: list[str]) -> None:
     header, *rows = busy_nodes(
         wal=[wal], kib=[16], alone=True, interpreted=True, rate=30, passes=1, partitions=12, producers=6, members=6
-    )
+    )["busy-nodes"]
     assert header == ["figure", "Raylog (interpreted)"]
     figures = {name.removeprefix(f"{wal} 16 KiB: "): float(cell.replace(",", "")) for name, cell in rows}
     assert {*figures} >= {CPU, "end to end: p99, ms", "heartbeats and commits per s", "price, $ a month", *expected}

@@ -29,7 +29,7 @@ def estimate(mib_s, zones=3, region=US):
 
 def autoscaled(mib_s, zones, count):
     """Return the size at which a cluster of ``count`` nodes with two gateways each settles."""
-    cores = MEDIAN.gateway.variable_cores(mib_s * MIB, 64 * KIB)
+    cores = MEDIAN.roles("object").gateway.variable_cores(mib_s * MIB, 64 * KIB)
     for _ in range(3):
         use = TLS_ALLOWANCE * (MEDIAN.gateway.cores + cores / count / 2)
         nodes = tuple(NodeView(name=str(each), zone=str(each % zones), gateway_use=use) for each in range(count))
@@ -56,7 +56,7 @@ def test_the_autoscaler_keeps_the_nodes_that_are_priced_for_a_file_wal(relay, ba
     setup = Setup(batch_bytes=batch_bytes, file_system="openzfs", relay=relay)
     region = replace(US, machines=(US.machine("c6in.xlarge"),))
     count = cheapest(asked, region, parse_wal_class("wal", "file:///wal"), setup).need.nodes
-    roles, led_bytes_s = MEDIAN.roles("file"), 1000 * MIB / (count - 1)
+    roles, led_bytes_s = MEDIAN.roles("file", has_relay=relay), 1000 * MIB / (count - 1)
     gateways = TLS_ALLOWANCE * (roles.gateway.cores + roles.gateway.variable_cores(1000 * MIB, batch_bytes) / count / 2)
     leaders = max(
         TLS_ALLOWANCE * (roles.leader.cores + roles.leader_cores(led_bytes_s, batch_bytes, 16 / 9)),

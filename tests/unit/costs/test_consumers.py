@@ -12,20 +12,20 @@ from tests.unit.costs.test_traffic import AWS, LOAD, THREE
 
 
 @pytest.mark.parametrize(
-    ("clients", "leaders", "expected_us"),
+    ("clients", "nodes", "expected_us"),
     [
-        ({"consumers": 200}, 2, 200 * sum(IDLE_CONSUMER)),
-        ({"consumers": 200}, 4, 400 * sum(IDLE_CONSUMER)),
-        ({"consumers": 200}, 12, 600 * sum(IDLE_CONSUMER)),
+        ({"consumers": 200}, 1, 200 * sum(IDLE_CONSUMER)),
+        ({"consumers": 200}, 4, 200 * (4 * IDLE_CONSUMER.gateway_us + IDLE_CONSUMER.leader_us)),
+        ({"consumers": 200}, 12, 200 * (6 * IDLE_CONSUMER.gateway_us + IDLE_CONSUMER.leader_us)),
         ({"consumers": 5000}, 12, 5000 * sum(IDLE_CONSUMER)),
         ({"commits_hz": 300}, 12, 300 * sum(COMMIT)),
     ],
 )
-def test_the_measured_cpu_time_is_added_without_a_second_allowance_for_tls(clients, leaders, expected_us):
+def test_the_measured_cpu_time_is_added_without_a_second_allowance_for_tls(clients, nodes, expected_us):
     load, machine = replace(LOAD, zones=1, partitions=600), AWS.machine("c6in.xlarge")
-    layout = replace(THREE, nodes=1, leaders=leaders)
+    layout = replace(THREE, nodes=nodes, leaders=4)
     before, after = (utilisation(each, layout, machine, AWS) for each in (load, replace(load, **clients)))
-    assert (after.cpu - before.cpu) * machine.cpus == pytest.approx(expected_us / 1e6)
+    assert (after.cpu - before.cpu) * machine.cpus * nodes == pytest.approx(expected_us / 1e6)
     assert after.processes > before.processes
 
 
@@ -47,7 +47,10 @@ def test_requests_cross_zones_if_there_are_several(clients):
 def test_commits_are_written_to_the_wal():
     load = replace(LOAD, commits_hz=100)
     shared = replace(THREE, wal=parse_wal_class("wal", "file:///wal"), has_file_system=True)
-    assert traffic(load, shared, AWS).files.writes_hz == traffic(LOAD, shared, AWS).files.writes_hz + 100
+    for records, added_hz in ((replace(LOAD, bytes_s=1), 100), (replace(LOAD, batch_bytes=1024), 0)):
+        before, after = (traffic(replace(records, commits_hz=hz), shared, AWS).files for hz in (0, 100))
+        assert after.writes_hz - before.writes_hz == pytest.approx(added_hz, abs=2), "a busy leader's share its writes"
+        assert after.written_bytes_s > before.written_bytes_s
     assert traffic(load, THREE, AWS).files.writes_hz == 0
     zones = replace(THREE, wal=parse_wal_class("wal", "zones:s3://a,s3://b,s3://c"))
     assert traffic(load, zones, AWS).wal_bytes_s > traffic(LOAD, zones, AWS).wal_bytes_s

@@ -84,14 +84,14 @@ def test_openzfs_bills_throughput_storage_and_further_iops(use, dollars):
 @pytest.mark.parametrize(
     ("options", "written", "read", "crossing"),
     [
-        ({}, 5 / 3, 16 / 9, 0),
-        ({"wal": ZONES}, 16 / 9, 16 / 9, 0),
+        ({}, 5 / 3, 17 / 9, 0),
+        ({"wal": ZONES}, 17 / 9, 17 / 9, 0),
         ({"wal": "object:"}, 0, 0, 0),
         ({"wal": "object:", "asked": replace(KNOWN, peak_mib_s=3, average_mib_s=3)}, 2 / 3, 2 / 3, 0),
         ({"asked": replace(KNOWN, fanout=0)}, 5 / 3, 2 / 3, 0),
         ({"asked": replace(KNOWN, zones=1)}, 1, 0, 0),
         ({"relay": False}, 1, 0, 16 / 9),
-        ({"batch_bytes": 3 * KIB}, 1, 1, 16 / 9),  # each commit reads the fence
+        ({"batch_bytes": 2 * KIB, "asked": replace(KNOWN, average_mib_s=1)}, 1, 2, 16 / 9),  # writes read the fence
     ],
 )
 def test_each_byte_takes_the_file_system_or_a_socket(options, written, read, crossing):
@@ -105,19 +105,20 @@ def test_each_byte_takes_the_file_system_or_a_socket(options, written, read, cro
 def test_provisioned_throughput_is_billed_for_the_peak_and_elastic_throughput_on_average():
     uneven = replace(KNOWN, average_mib_s=100)
     assert for_files(priced(uneven)) == for_files(priced())
-    elastic = priced(uneven, file_system="efs-elastic")
+    elastic = priced(uneven, file_system="efs-elastic", batch_bytes=MIB)
     files, gib = elastic.need.files, elastic.need.file_system.gib
-    assert files.written_bytes_s == pytest.approx(priced().need.files.written_bytes_s / 3)
+    assert files.written_bytes_s == pytest.approx(priced(batch_bytes=MIB).need.files.written_bytes_s / 3)
     for_bytes = (0.06 * files.written_bytes_s + 0.03 * files.read_bytes_s) * MONTH_S / 2**30
     assert for_files(elastic) == pytest.approx(for_bytes + 0.3 * gib)
 
 
 @pytest.mark.parametrize(
-    ("key", "batch_kib", "warns"),
-    [("efs", 64, False), ("efs", 16, True), ("efs-elastic", 16, False), ("efs-elastic", 8, True)],
+    ("key", "mib_s", "warns"),
+    [("efs", 1000, False), ("efs", 3000, True), ("efs-elastic", 3000, False), ("efs-elastic", 9000, True)],
 )
-def test_more_writes_than_the_file_system_allows_get_a_warning(key, batch_kib, warns):
-    warnings = priced(file_system=key, batch_bytes=batch_kib * KIB).need.warnings
+def test_more_writes_than_the_file_system_allows_get_a_warning(key, mib_s, warns):
+    asked = replace(KNOWN, peak_mib_s=mib_s, average_mib_s=mib_s)
+    warnings = priced(asked, file_system=key, batch_bytes=128 * KIB).need.warnings
     assert any("writes a second" in warning for warning in warnings) == warns
 
 

@@ -13,11 +13,15 @@ import pytest
 from bench import recommended
 from bench.many_nodes.cases import CASES
 from raylog.cli.main import run
+from tests.unit.costs.test_busy_nodes import stored
 
 ROOT = Path(__file__).parents[3]
 RELAY = "--wal file --relay --file-system"
 SETUPS = f"{RELAY} openzfs", "--wal object"
 RAYLOG, AUTOMQ, WARPSTREAM, KAFKA = range(4)
+README_CASES = {3: ("relay-3", "object-3"), 300: ("relay 64 KiB", "object-300")}
+PRICED_CASES = "object-300", "priced", "priced-100ms", "priced-50ms", "zones-300", "relay 64 KiB"
+"""The last is from the busy-nodes benchmark, and holds for any cluster that is at most at the autoscaler's target."""
 pytestmark = pytest.mark.long
 
 
@@ -52,7 +56,10 @@ def rows(text):
 
 
 def simulated(name):
-    """Return the figures of a case of either simulation, by name."""
+    """Return the figures of a case of any of the three benchmarks, by name."""
+    if name.endswith(" KiB"):
+        path, kib, _ = name.split()
+        return {figure: stored(path, kib, figure) for figure in ("produce: p50, ms", "produce: p99, ms")}
     path = ROOT / "bench" / "results" / ("many-nodes.csv" if name in CASES else "recommended.csv")
     with path.open(encoding="utf-8") as file:
         return {figure: float(value) for case, figure, value in csv.reader(file) if case == name}
@@ -63,6 +70,8 @@ def latency(name):
 
 
 def assert_is_the_simulated_cluster(found, name):
+    if name.endswith(" KiB"):
+        return
     layout = recommended.layout(CASES[name].setup) if name in CASES else simulated(name)
     assert found["nodes"] == layout["nodes"]
     assert found["settings"] == f"--leaders {layout['leaders per node']:g} --gateways {layout['gateways per node']:g}"
@@ -76,18 +85,18 @@ def assert_has_the_bills(text, bills):
 
 @pytest.mark.parametrize("mib_s", [3, 300])
 def test_the_readme_has_the_speed_and_price_of_the_same_clusters(mib_s):
-    cases = f"relay-{mib_s}", f"object-{mib_s}"
+    cases = README_CASES[mib_s]
 
     def systems(options=""):
         return [*(system(mib_s, f"{setup} {options}") for setup in SETUPS), system(mib_s, options, KAFKA)]
 
     text = section("Performance and cost", "README.md")
     first = [title for title, *_ in rows(text)].index(f"{mib_s} MiB/s")
-    assert [cells for _, *cells in rows(text)[first : first + 5]] == [
+    assert [cells for _, *cells in rows(text)[first : first + 6]] == [
         [machines(each) for each in systems()],
         [*map(latency, cases), ""],
         [price(each) for each in systems()],
-        [*map(price, systems("--batch 1KiB")[:-1]), "not modelled"],
+        *([*map(price, systems(f"--batch {kib}KiB")[:-1]), "not modelled"] for kib in (16, 1)),
         [price(each) for each in systems("--arch arm")],
     ]
     for setup, name in zip(SETUPS, cases, strict=True):
@@ -143,15 +152,16 @@ def test_the_cost_page_has_the_prices_of_each_wal_class_and_system(title, option
 def test_the_cost_page_has_the_bills_on_each_file_system():
     text = section("A regional file system")
     assert_has_the_bills(text, [system(300, f"{RELAY} {key}") for key in ("openzfs", "efs", "efs-elastic")])
-    assert f"${price(system(300, f'{RELAY} openzfs --batch 16KiB'))} with 16 KiB" in text
+    for kib in (16, 1):
+        assert f"${price(system(300, f'{RELAY} openzfs --batch {kib}KiB'))} with {kib} KiB" in text
 
 
 def test_the_cost_page_has_the_speed_and_price_of_the_same_clusters():
-    names = "object-300", "priced", "priced-100ms", "priced-50ms", "priced-zones", "relay-300", "priced-file"
-    for (first, *cells), name in zip(rows(section("Price and latency"))[1:], names, strict=True):
+    for (first, *cells), name in zip(rows(section("Price and latency"))[1:], PRICED_CASES, strict=True):
         found = system(300, first.split("`")[1])
         assert cells == [machines(found), price(found), latency(name)]
         assert_is_the_simulated_cluster(found, name)
+    assert f"{latency('priced-file')} ms if {CASES['priced-file'].setup.nodes} nodes" in section("Price and latency")
 
 
 def test_the_cost_model_quotes_the_stored_simulations():

@@ -67,7 +67,7 @@ def test_timestamps_reveal_the_load_only_until_the_buffers_are_full():
 
 def test_one_node_builds_a_backlog_and_drains_it_at_its_capacity():
     run = checked(scenario(Spike(per_second=0, peak=300, from_s=10, for_s=10), nodes=1, zones=("a",), seconds=45))
-    capacity = 2 * (1 - MEDIAN.gateway.cores) / MEDIAN.gateway.variable_cores(1, 64 * KIB)
+    capacity = 2 * (1 - MEDIAN.gateway.cores) / MEDIAN.roles("object").gateway.variable_cores(1, 64 * KIB)
     assert run.capacity_bytes_s == pytest.approx(capacity)
     assert run.served_bytes_s[5:17] == pytest.approx(capacity)
     assert run.nodes_saturated.max() == pytest.approx(300 * MIB / capacity)

@@ -36,12 +36,13 @@ def test_a_steady_month_costs_what_the_estimate_says(wal, mib_s, capsys):
 
 @pytest.mark.parametrize(("wal", "key"), [("file", "openzfs"), ("file", "efs-elastic"), ("zones", "efs")])
 def test_a_file_system_is_provisioned_for_the_peak_as_in_the_estimate(wal, key, capsys):
-    options = f"--write 300MiB/s --average 200MiB/s --wal {wal} --relay --file-system {key} --machine {MACHINE} --json"
+    """The nodes work in rounds at both loads, so the traffic is in proportion to the load."""
+    options = f"--write 300MiB/s --average 275MiB/s --wal {wal} --relay --file-system {key} --machine {MACHINE} --json"
     assert run(["cost", "estimate", *options.split()]) == 0
     estimate = json.loads(capsys.readouterr().out)["systems"][0]
     lines = {line["cause"]: line["dollars_month"] for line in estimate["causes"]}
     scenario = scenario_of(wal=wal, file_system=scenario_of().region.file_system(key), relay=True)
-    result = result_of([100, 300], [estimate["nodes"]] * 2, scenario=scenario, wal=wal, row_s=MONTH_S / 2)
+    result = result_of([250, 300], [estimate["nodes"]] * 2, scenario=scenario, wal=wal, row_s=MONTH_S / 2)
     expected = lines["nodes"] + lines["volumes"] + lines["file system"], lines["between zones"]
     assert (result.summary.node_dollars, result.summary.traffic_dollars) == pytest.approx(expected, abs=0.02)
 
