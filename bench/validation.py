@@ -42,7 +42,8 @@ def _cpu_s(batches: list[bytes]) -> float:
 
 def _priced_s(size_bytes: float) -> float:
     """Return the CPU time of gateways, leaders and one object compaction for a batch."""
-    roles_s = sum(role.variable_cores(size_bytes, size_bytes) for role in (MEDIAN.gateway, MEDIAN.leader))
+    roles = MEDIAN.roles("object")
+    roles_s = roles.gateway.batch_s(size_bytes) + roles.leader.batch_s(size_bytes)
     return roles_s + MEDIAN.compaction_gb_s * size_bytes / 1e9
 
 

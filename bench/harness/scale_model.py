@@ -80,7 +80,8 @@ def data_path(load: Load) -> Iterator[Row]:
         Layout(nodes=load.nodes, gateways=1, leaders=1, wal=parse_wal_class("object", "object:")),
         prices.load().region("aws"),
     )
-    for role, cost in (("gateways", MEDIAN.gateway), ("leaders", MEDIAN.leader)):
+    roles = MEDIAN.roles("object")
+    for role, cost in (("gateways", roles.gateway), ("leaders", roles.leader)):
         yield Row(role, load.nodes * cost.cores + cost.variable_cores(bytes_s, _BATCH_BYTES), "busy cores", load.nodes)
     yield Row("object compaction", rates.rewritten_bytes_s / 1e9 * MEDIAN.compaction_gb_s, "busy cores")
     yield Row("PUTs", rates.puts_hz, "1/s")

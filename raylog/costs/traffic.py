@@ -71,8 +71,9 @@ def readers(groups: float, places: int) -> float:
 
 
 def updates_hz_max(wal: WalClass, limits: Limits) -> float:
-    """Return how often a busy leader's feed can bring a partition's new records: once per round, or per slot."""
-    interval_ms = limits.rounds.length_ms_max if wal.has_own_storage else wal.flush_policy.interval_ms
+    """Return how often a busy leader's feed can bring a partition's new records: once per round, or with an object WAL
+    once per slot. Blocked producers can double the slots."""
+    interval_ms = limits.rounds.length_ms_max if wal.has_own_storage else wal.flush_policy.interval_ms / 2
     return 1000 / interval_ms if interval_ms else math.inf
 
 

@@ -91,7 +91,8 @@ def test_openzfs_bills_throughput_storage_and_further_iops(use, dollars):
         ({"asked": replace(KNOWN, fanout=0)}, 5 / 3, 2 / 3, 0),
         ({"asked": replace(KNOWN, zones=1)}, 1, 0, 0),
         ({"relay": False}, 1, 0, 16 / 9),
-        ({"batch_bytes": 2 * KIB, "asked": replace(KNOWN, average_mib_s=1)}, 1, 2, 16 / 9),  # writes read the fence
+        # Each write of the WAL reads a block of its fence.
+        ({"batch_bytes": 2 * KIB, "asked": replace(KNOWN, peak_mib_s=0.75, average_mib_s=0.75)}, 1, 2, 17 / 9),
     ],
 )
 def test_each_byte_takes_the_file_system_or_a_socket(options, written, read, crossing):
@@ -112,13 +113,17 @@ def test_provisioned_throughput_is_billed_for_the_peak_and_elastic_throughput_on
     assert for_files(elastic) == pytest.approx(for_bytes + 0.3 * gib)
 
 
-@pytest.mark.parametrize(
-    ("key", "mib_s", "warns"),
-    [("efs", 1000, False), ("efs", 3000, True), ("efs-elastic", 3000, False), ("efs-elastic", 9000, True)],
-)
-def test_more_writes_than_the_file_system_allows_get_a_warning(key, mib_s, warns):
+@pytest.mark.parametrize(("key", "writes_hz_max"), [("efs", 25_000), ("efs-elastic", 50_000)])
+def test_more_writes_than_the_file_system_allows_get_a_warning(key, writes_hz_max):
+    for writes_hz in (writes_hz_max, writes_hz_max + 1):
+        warnings = provision(US.file_system(key), FileUse(writes_hz=writes_hz)).warnings()
+        assert any("writes a second" in warning for warning in warnings) == (writes_hz > writes_hz_max)
+
+
+@pytest.mark.parametrize(("mib_s", "warns"), [(300, False), (9000, True)])
+def test_the_estimate_passes_that_warning_on(mib_s, warns):
     asked = replace(KNOWN, peak_mib_s=mib_s, average_mib_s=mib_s)
-    warnings = priced(asked, file_system=key, batch_bytes=128 * KIB).need.warnings
+    warnings = priced(asked, file_system="efs-elastic", batch_bytes=128 * KIB).need.warnings
     assert any("writes a second" in warning for warning in warnings) == warns
 
 
