@@ -89,6 +89,13 @@ def test_the_price_follows_the_sample() -> None:
     assert lines(sample(written=4))["file system"] > 1.5 * usual["file system"]
 
 
+@pytest.mark.parametrize("wal", [Wal.FILE, Wal.OBJECT])
+def test_the_other_wals_are_priced_by_the_samples_cpu_time_too(wal: Wal) -> None:
+    fast, slow = (price.cheapest(sample(gateway_us=each), wal, Limits()) for each in (500, 2000))
+    assert fast is not None and slow is not None
+    assert slow.dollars > fast.dollars
+
+
 def test_the_balancers_limit_can_raise_the_price() -> None:
     limits = Limits.from_mapping({"balance.leader_bytes_max": 16 << 20})
     assert lines(sample(), limits)["nodes"] > lines(sample())["nodes"]

@@ -3,11 +3,14 @@
 import json
 import pickle
 import tomllib
+from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
 import pytest
 
+from raylog.costs.bill import Load
+from raylog.costs.needs import Setup, cheapest
 from raylog.lab.experiment_file import load
 from raylog.lab.local_cluster import config_text
 from raylog.lab.overrides import overridden, setting_of
@@ -42,9 +45,12 @@ def test_units_and_short_keys_reach_the_scenario():
 
 
 def test_a_file_wal_begins_with_the_nodes_for_its_own_work():
-    made = scenario_with("topics.0.wal=file cloud.file_system=efs cloud.relay=true")
+    made = scenario_with("topics.0.wal=file cloud.file_system=efs cloud.relay=true load.batch=4KiB")
     assert (made.file_system.name, made.relay) == ("EFS Provisioned", True)
-    assert made.nodes > scenario_with("").nodes
+    load = Load(peak_mib_s=200, average_mib_s=200, fanout=2, retention_s=3600, zones=3, compression=1)
+    setup = Setup(partitions=240, batch_bytes=4096, file_system="efs", relay=True)
+    priced = cheapest(load, replace(made.region, machines=(made.machine,)), made.topics[0].wal_class, setup)
+    assert made.nodes == priced.need.nodes != scenario_with("load.batch=4KiB").nodes
 
 
 @pytest.mark.parametrize(
