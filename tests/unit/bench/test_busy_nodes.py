@@ -12,7 +12,7 @@ import pytest
 
 from bench.busy_nodes import price, virtual_time
 from bench.busy_nodes.__main__ import busy_nodes
-from bench.busy_nodes.figures import CPU, Results
+from bench.busy_nodes.figures import CPU, Results, overview
 from bench.busy_nodes.plan import Counts, Role, Sample, Shape, Wal
 from raylog.model.errors import InvalidError
 from raylog.model.limits import Limits
@@ -89,6 +89,13 @@ def test_the_price_follows_the_sample() -> None:
     assert lines(sample(written=4))["file system"] > 1.5 * usual["file system"]
 
 
+@pytest.mark.parametrize("wal", [Wal.FILE, Wal.OBJECT])
+def test_the_other_wals_are_priced_by_the_samples_cpu_time_too(wal: Wal) -> None:
+    fast, slow = (price.cheapest(sample(gateway_us=each), wal, Limits()) for each in (500, 2000))
+    assert fast is not None and slow is not None
+    assert slow.dollars > fast.dollars
+
+
 def test_the_balancers_limit_can_raise_the_price() -> None:
     limits = Limits.from_mapping({"balance.leader_bytes_max": 16 << 20})
     assert lines(sample(), limits)["nodes"] > lines(sample())["nodes"]
@@ -102,6 +109,9 @@ def test_the_table_divides_the_medians_of_the_passes() -> None:
     assert header == ["figure", "new", "old", "over old"]
     assert [f"relay 16 KiB: {CPU}", "500", "2,000", "0.25"] in rows
     assert [f"relay 16 KiB: {CPU} (range)", "300 to 1,100", "2,000 to 2,000", ""] in rows
+    titles, case = overview([header, *rows])
+    assert case == ["relay 16 KiB", "6,000", "500", "0.25", "10.0 / 10.0", "20.0 / 20.0", "", ""]
+    assert (titles[3], titles[-1]) == ("over old", "price of old")
 
 
 @pytest.mark.parametrize("limit", ["relay.ring_bytes", "relay.ring_bytes=much", "relay.rings=1"])
@@ -131,7 +141,7 @@ def test_roles_that_share_a_cpu_each_see_the_utilisation_of_their_own_core(tmp_p
 def test_each_wal_yields_its_figures(wal: Wal, expected: list[str], absent: list[str]) -> None:
     header, *rows = busy_nodes(
         wal=[wal], kib=[16], alone=True, interpreted=True, rate=30, passes=1, partitions=12, producers=6, members=6
-    )
+    )["busy-nodes"]
     assert header == ["figure", "Raylog (interpreted)"]
     figures = {name.removeprefix(f"{wal} 16 KiB: "): float(cell.replace(",", "")) for name, cell in rows}
     assert {*figures} >= {CPU, "end to end: p99, ms", "heartbeats and commits per s", "price, $ a month", *expected}
