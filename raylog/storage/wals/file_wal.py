@@ -172,7 +172,7 @@ class FileWal:
         """The content of the fence file when this writer last found its own epoch to be the highest."""
         self._failed = False
         self._closing = False
-        self._inline = InlineCommits(limits.inline_commit_ms_max / 1000, limits.inline_commit_bytes_max)
+        self._inlining = InlineCommits(limits.inline_commit_ms_max / 1000, limits.inline_commit_bytes_max)
 
     @property
     def durable_lsn(self) -> Lsn:
@@ -227,7 +227,7 @@ class FileWal:
         self._shares_disk = shares_disk if isinstance(shares_disk, bool) else shares_disk()
         started = self._clock.monotonic()
         self._disk.write_fence(*encode_fence_mark(self._leader_id, epoch))
-        self._inline.mean_s = self._clock.monotonic() - started
+        self._inlining.mean_s = self._clock.monotonic() - started
         # Reread the fence, so that if two writers open concurrently, the one with the lower epoch fails here.
         page = self._disk.read_fence()
         self._check_not_above(epoch, page)
@@ -343,7 +343,7 @@ class FileWal:
     def follow(self, pace: Pace) -> None:
         """Commit in this pace's rounds from now on, and report the disk's latency to it."""
         self._rounds = CommitRounds(pace, self._work.set)
-        pace.note_write(self._inline.mean_s)  # large commits on a local disk do not show its latency
+        pace.note_write(self._inlining.mean_s)  # large commits on a local disk do not show its latency
 
     def _has_room_for_segment(self, size_bytes: int) -> bool:
         """Return whether the disk has space for a new WAL file of this size. If the bucket is on the same disk, enough
@@ -563,9 +563,9 @@ class FileWal:
             if not await self._commit_remotely(writes, last_lsn):
                 return
             self._report_latency(started)
-        elif self._inline.allows(started, sum([write.size_bytes for write in writes])):
+        elif self._inlining.allows(started, sum([write.size_bytes for write in writes])):
             self._write_and_check_fence(writes)
-            self._inline.note(started, self._clock.monotonic())
+            self._inlining.note(started, self._clock.monotonic())
             self._report_latency(started)
         else:
             await self._offload(partial(self._write_and_check_fence, writes))
