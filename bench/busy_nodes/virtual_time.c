@@ -411,10 +411,11 @@ int fdatasync(int fd) {
     return REAL(fdatasync)(fd);
 }
 
-/* Reserving a segment on the file server takes none of this machine's memory. */
+/* Reserving space on a file server or in a bucket takes neither the role's CPU time nor this machine's memory. */
 int fallocate(int fd, int mode, off_t at, off_t size) {
     char path[PATH_MAX];
-    return counts && storage_of_open(fd, path) == NFS ? 0 : REAL(fallocate)(fd, mode, at, size);
+    Storage storage = counts ? storage_of_open(fd, path) : ELSEWHERE;
+    return storage == NFS || storage == BUCKET ? 0 : REAL(fallocate)(fd, mode, at, size);
 }
 
 int open64(const char *path, int flags, ...) {
