@@ -31,6 +31,8 @@ _FIRST_RATE_HZ: Final = 400.0
 _SEARCH_STEP_S: Final = 0.5
 _SEARCH_STEPS_MAX: Final = 10
 _SEARCH_TOLERANCE: Final = 0.07
+_DRIFT_WEIGHT: Final = 0.5
+"""A pass corrects only part of its deviation from the target, because much of that is noise."""
 _SETTLE_S: Final = {Wal.RELAY: 0.3, Wal.FILE: 0.3, Wal.OBJECT: 1.0}
 """How long a load runs before it is measured. An object WAL needs several flush intervals."""
 _ADAPTATION_S: Final = 1.5
@@ -121,13 +123,13 @@ class _Run:
                     sample = self._measure(cluster, batch_kib, self._seconds, f"pass {index + 1}")
                     self._results.add(cluster.title, cluster.plan.wal, batch_kib, sample)
                     if not self._fixed_hz and not self._has_one_rate:  # the machine's speed drifts
-                        self._correct_rate(cluster, sample)
+                        self._rates_hz[cluster] /= share_of_target(sample) ** _DRIFT_WEIGHT
 
     def _find_rate(self, cluster: Cluster, batch_kib: int) -> None:
         """Approach the target load from the last batch size's rate."""
         for step in range(1, _SEARCH_STEPS_MAX + 1):
             sample = self._measure(cluster, batch_kib, _SEARCH_STEP_S, "search")
-            self._correct_rate(cluster, sample)
+            self._rates_hz[cluster] = next_rate(self._rates_hz[cluster], share_of_target(sample))
             if step * _SEARCH_STEP_S >= _ADAPTATION_S and abs(share_of_target(sample) - 1) < _SEARCH_TOLERANCE:
                 return
 
@@ -135,9 +137,6 @@ class _Run:
         sample = cluster.measure(Load(batch_kib, self._rates_hz[cluster], _SETTLE_S[cluster.plan.wal], seconds))
         self._say(cluster, f"{batch_kib} KiB, {step}: {summary(sample)}")
         return sample
-
-    def _correct_rate(self, cluster: Cluster, sample: Sample) -> None:
-        self._rates_hz[cluster] = next_rate(self._rates_hz[cluster], share_of_target(sample))
 
     def _say(self, cluster: Cluster, text: str) -> None:
         elapsed_s = time.monotonic() - self._begun

@@ -42,6 +42,7 @@
 #define THREADS_MAX 4096
 #define STEP_S_MAX 0.0002     /* bounds the error if Linux runs the keeper although a process is runnable */
 #define AHEAD_S_MAX 0.0005    /* a role may run this far ahead of the clock, which saves context switches */
+#define TURN_S 0.001          /* the switch interval of the GIL in a role */
 #define PACKET_BYTES 100      /* TCP's and IP's headers for each write, and its acknowledgement */
 #define MIB 1048576.0
 #define KEPT_WRITES 384       /* of up to 512 KiB each */
@@ -137,16 +138,27 @@ static double take_thread_cpu_s(void) {
     return accounted_cpu_s - before_s;
 }
 
-/* Keep the role busy for this thread's latest CPU time. Because of the GIL, all its threads share one core. */
-static void charge(void) {
-    double used_s = take_thread_cpu_s();
-    if (!is_virtual) return;
+static void discount(void) { count(OVERHEAD_S, take_thread_cpu_s()); }
+
+static void occupy(double seconds) {
     pthread_mutex_lock(&mutex);
-    busy_until_s = own_now_s() + used_s;
+    busy_until_s = own_now_s() + seconds;
     pthread_mutex_unlock(&mutex);
 }
 
-static void discount(void) { count(OVERHEAD_S, take_thread_cpu_s()); }
+/* Keep the role busy for this thread's latest CPU time. Because of the GIL, all its threads share one core. A long
+ * computation in another thread, such as a slot's checksum, takes turns with the event loop. */
+static void charge(void) {
+    double used_s = take_thread_cpu_s();
+    if (!is_virtual) return;
+    for (; !is_event_loop && used_s > TURN_S; used_s -= TURN_S) {
+        occupy(TURN_S);
+        sleep_until(busy_until_s + TURN_S);
+        discount();
+    }
+    occupy(used_s);
+}
+
 static bool is_far_ahead(void) { return is_virtual && busy_until_s > shared->now_s + AHEAD_S_MAX; }
 
 /* The interface of virtual_time.py */
