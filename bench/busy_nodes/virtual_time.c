@@ -42,7 +42,7 @@
 #define THREADS_MAX 4096
 #define STEP_S_MAX 0.0002     /* bounds the error if Linux runs the keeper although a process is runnable */
 #define AHEAD_S_MAX 0.0005    /* a role may run this far ahead of the clock, which saves context switches */
-#define TURN_S 0.001          /* the switch interval of the GIL in a role */
+#define TURN_S 0.001          /* how long another thread computes before the event loop gets its turn */
 #define PACKET_BYTES 100      /* TCP's and IP's headers for each write, and its acknowledgement */
 #define MIB 1048576.0
 #define KEPT_WRITES 384       /* of up to 512 KiB each */
