@@ -59,9 +59,9 @@ class BusyNode(NamedTuple):
 
 BUSY_NODES: Final[Mapping[DataPath, Mapping[int, BusyNode]]] = {
     "relay": {
-        KIB: BusyNode(5384, 184, 110, 285, 304, 0.5),
-        16 * KIB: BusyNode(3904, 329, 170, 438, 560, 1.07),
-        64 * KIB: BusyNode(1603, 626, 375, 971, 1030, 1.77),
+        KIB: BusyNode(3505, 330, 190, 453, 530, 0.65),
+        16 * KIB: BusyNode(2804, 363, 189, 512, 626, 1.06),
+        64 * KIB: BusyNode(769, 1142, 587, 1422, 1969, 2.54),
     },
 }
 """By batch size."""
@@ -77,9 +77,9 @@ class BusyRelay(NamedTuple):
 
 
 BUSY_RELAY: Final[Mapping[int, BusyRelay]] = {
-    KIB: BusyRelay(0.16, 3.24, 2.59, 0.17),
-    16 * KIB: BusyRelay(0.13, 1.78, 2.48, 0.022),
-    64 * KIB: BusyRelay(0.37, 1.97, 1.97, 0.048),
+    KIB: BusyRelay(0.2, 3.24, 2.73, 0.2),
+    16 * KIB: BusyRelay(0.18, 1.74, 2.56, 0.021),
+    64 * KIB: BusyRelay(0.53, 1.71, 1.95, 0.012),
 }
 FAR_FEEDS: Final = 11 / 9
 """The gateways of other zones that followed each partition on those nodes."""
