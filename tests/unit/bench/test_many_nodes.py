@@ -22,9 +22,9 @@ def test_only_batches_count_as_larger_than_they_are():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("name", ["priced", "priced-file", "priced-zones"])
-def test_a_priced_case_has_the_processes_that_the_estimate_prices(name):
-    setup = case_named(name).setup
+def test_the_priced_case_has_the_processes_that_the_estimate_prices():
+    """tests/unit/docs/test_readme_figures.py checks the same for every other latency that stands beside a price."""
+    setup = case_named("priced").setup
     load = bill.Load(
         peak_mib_s=setup.mib_s,
         average_mib_s=setup.mib_s,
