@@ -293,7 +293,7 @@ class LeaderReads:
             return True
         tail, read_committed = self._tails.get(entry), self._context.read_committed
         size_bytes = -1 if tail is None or not tail.is_known else tail.size_from(found.end_offset, read_committed)
-        if tail is None or size_bytes < 0:
+        if tail is None or size_bytes < 0 or entry.position.fetch_offset < tail.latest.log_start_offset:
             self._drop(entry)
             entry.last_s = None
             return False

@@ -88,7 +88,7 @@ def of_pages(urls: Sequence[str], clock: Clock) -> Source:
 
 def of_leaders(cluster: Cluster, clock: Clock) -> Source:
     """Return a function that estimates the traffic counters by accumulating the rates that leaders report. The estimate
-    includes neither latencies nor the bytes that gateways read from the bucket."""
+    includes neither latencies nor the bytes that gateways serve from the bucket, or again from their tails."""
 
     totals = {"bytes_in": 0.0, "bytes_out": 0.0, "requests": 0.0}
     last_s = clock.monotonic()

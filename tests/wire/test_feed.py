@@ -1,6 +1,7 @@
 """Consumers that have caught up are served from their gateway's tails, and notice no difference from the leader."""
 
 import itertools
+import threading
 from contextlib import ExitStack, closing
 from dataclasses import replace
 from functools import partial
@@ -16,6 +17,8 @@ from raylog.model.limits import Limits
 from raylog.model.limits.rounds import RoundLimits
 from raylog.model.runtime.rounds import Pace
 from raylog.protocol.internal.publisher import Publisher
+from raylog.storage.wals import wal_disk
+from raylog.storage.wals.file_wal import FileWal
 from tests.harness.cluster import running
 from tests.harness.feed import FeedClient, Transactions, plain, values_in
 from tests.harness.load import until
@@ -104,6 +107,18 @@ def test_a_consumer_at_the_end_costs_the_leader_no_fetch(anywhere, connect, aske
     assert not asked
 
 
+def test_a_session_gets_only_its_changed_partitions_from_the_feed(anywhere, connect, asked):
+    reader, writer = connect(anywhere)
+    reader.send_fetch({0: 0, 1: 0}, 0, session_epoch=0)
+    session_id = reader.receive(1, 12).session_id
+    asked.clear()
+    for epoch, (moved, partition, offset) in enumerate([({}, 1, 0), ({1: 1}, 0, 0), ({0: 1}, 1, 1)], start=1):
+        reader.send_fetch(moved, session_id=session_id, session_epoch=epoch)
+        writer.produce(b"%d" % epoch, partition)
+        assert {n: values_in(each) for n, each in reader.fetched().items()} == {partition: {offset: b"%d" % epoch}}
+    assert not asked
+
+
 # Visibility
 
 
@@ -136,6 +151,23 @@ def test_records_that_bypass_the_wal_reach_a_waiting_consumer(anywhere, connect)
         writer.produce(value := bytes([offset]) * 20_000)
         assert values_in(reader.fetched()[0]) == {offset: value}
         assert not is_on or parts.partitions.find(reader.topic, 0).core.flushed_end_offset > offset
+
+
+def test_records_reach_a_waiting_consumer_while_the_wal_is_stalled(tmp_path, connect, monkeypatch):
+    monkeypatch.setattr(wal_disk, "network_mount", lambda _: SimpleNamespace(direct_flag=0))
+    is_up, commit = threading.Event(), FileWal._write_and_check_fence
+    monkeypatch.setattr(FileWal, "_write_and_check_fence", lambda self, writes: (is_up.wait(), commit(self, writes)))
+    is_up.set()
+    options = {"zones": ["a", "b"], "relay": [tmp_path] * 2, "leaders_per_class": 1}
+    with running(tmp_path, limits=limits(), **options) as cluster, ExitStack() as stack:
+        stack.callback(is_up.set)
+        reader, writer = connect(cluster)
+        for offset, switch in enumerate([is_up.set, is_up.clear, is_up.clear, is_up.set]):
+            switch()
+            reader.send_fetch({0: offset})
+            writer.produce(value := bytes([offset]) * 20_000)
+            assert values_in(reader.fetched()[0]) == {offset: value}
+            assert is_up.is_set() or reader.leader_parts()._wal._stall.is_stalled
 
 
 @pytest.mark.parametrize("wal", ["file", "object"])
@@ -186,6 +218,19 @@ def test_deleted_records_are_not_served_from_the_tail(one_node, connect):
     assert reader.read({0: 1})[0].error_code is ErrorCode.offset_out_of_range
     result = reader.read({0: 2})[0]
     assert (result.log_start_offset, values_in(result)) == (2, {2: b"2"})
+
+
+def test_a_deletion_ends_the_wait_of_a_fetch_that_loses_its_offset(one_node, connect):
+    reader, writer = connect(one_node)
+    for value in (b"0", b"1"):
+        writer.produce(value)
+    reader.await_tail(2)
+    reader.send_fetch({0: 0}, min_bytes=10_000)
+    until(lambda: reader.tail()._pieces[0].is_wanted, "the fetch has counted the records")
+    admin = AdminClient({"bootstrap.servers": one_node.bootstrap})
+    for deleted in admin.delete_records([TopicPartition(reader.topic, 0, 1)]).values():
+        deleted.result(20)
+    assert reader.fetched()[0].error_code is ErrorCode.offset_out_of_range
 
 
 def test_leader_epochs_are_checked_as_by_the_leader(tmp_path, connect):
