@@ -1,6 +1,7 @@
 """The Raylog cluster of one seed. Kafka is left undisturbed, so no client may notice what happens to this cluster."""
 
 import asyncio
+import math
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -71,6 +72,12 @@ class Subject:
         self.flush()
         for parts in self._leaders():
             self._cluster.run(_maintain(parts), PATIENCE_S)
+        self._cluster.run(self._expire_tails())
+
+    async def _expire_tails(self) -> None:
+        """A tail keeps its batches for two seconds, even if log cleaning has removed their records since."""
+        for number in range(len(self._cluster.addresses)):
+            self._cluster.gateway(number)._server.services.fetches.feeds.evict(math.inf)
 
     def await_metadata(self) -> None:
         wait_for("Raylog's metadata", lambda: self._cluster.run(self._is_settled()))
