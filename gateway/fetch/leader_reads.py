@@ -379,11 +379,13 @@ class LeaderReads:
         self._unknown = dict.fromkeys(queue[:_SERVED_PARTITIONS_MAX] + list(self._unknown))
 
     def _room_bytes(self) -> int:
-        """Return how many more bytes the fetch may take from the leader."""
-        room_bytes, served = self._share_bytes, 0
+        """Return how many more bytes the fetch may take from the leader. A later partition's plan must not take an
+        earlier one's turn."""
+        room_bytes, served, first = self._share_bytes, 0, fetch_order(next(iter(self._unknown)))
         for entry, found in self._found.items():
             if found.response is not None and (size_bytes := response_bytes(found.response)):
-                room_bytes -= max(inline_bytes(found.response), min(size_bytes, entry.position.max_bytes))
+                planned_bytes = min(size_bytes, entry.position.max_bytes) if fetch_order(entry) < first else 0
+                room_bytes -= max(inline_bytes(found.response), planned_bytes)
                 served += 1
         return max(0, room_bytes) if served < _SERVED_PARTITIONS_MAX else 0
 

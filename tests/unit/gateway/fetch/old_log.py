@@ -100,7 +100,7 @@ class OldLog(FeedLog):
             partitions = []
             for part in topic.partitions:
                 plan, size_bytes = [], 0
-                for found in self.ranges[part.partition]:
+                for found in self.ranges[part.partition] if request.max_bytes else ():
                     limit_bytes = part.partition_max_bytes + self.ahead_bytes
                     if found.last_offset >= part.fetch_offset and size_bytes < limit_bytes:
                         plan.append(found)

@@ -148,6 +148,16 @@ async def test_each_consumer_follows_a_plan_of_its_own(old):
 
 
 @pytest.mark.long
+async def test_a_cached_plan_does_not_take_the_turn_of_an_earlier_partition(old):
+    world, _, log = await old(20, 20, plan_s_max=600.0)
+    log.ahead_bytes = 30 * BATCH_VALUE_BYTES
+    client = await world.client()
+    await client.ask(fetch({("t", 1): 0}, max_bytes=1))
+    answer = await client.ask(fetch({("t", 0): 0, ("t", 1): 1}, max_bytes=1))
+    assert records_of(answer) == {("t", 0): log.contents[0][0], ("t", 1): b""}
+
+
+@pytest.mark.long
 async def test_each_isolation_level_has_its_own_plan(old):
     world, _, log = await old(20)
     log.ahead_bytes = 30 * BATCH_VALUE_BYTES
