@@ -10,8 +10,7 @@ from itertools import count, product
 from random import Random
 
 from raylog.gateway.redirects.order import CATCH_UP_S, HEAD_START_S
-from raylog.model.routing import RoutingTable
-from tests.sim.access_denied import table_of
+from raylog.model.admin import ConfigAlteration, ConfigChange
 from tests.sim.clients import World
 from tests.sim.cluster import SimCluster
 from tests.sim.following.phase import PHASE_S_MAX, Phase
@@ -29,8 +28,8 @@ async def run_outage_phase(cluster: SimCluster, world: World, client: Callable[[
 
 
 class _OutagePhase(Phase):
-    _last_table: RoutingTable | None = None
-    """The routes when the controller became unavailable."""
+    _wait_s_max: float | None = None
+    """Set while the controller is unavailable."""
 
     async def _steps(self) -> None:
         consumer = await self._prepare()
@@ -54,24 +53,14 @@ class _OutagePhase(Phase):
         name, numbers, loop = producer.brokers.settings.name, count(), self._cluster.loop
         await producer.start()
         while not self._is_calm:
-            started_s, table = loop.time(), self._last_table
+            started_s, wait_s_max = loop.time(), self._wait_s_max
             for part in self._rng.sample(self._parts, 2):
                 producer.send(part, [f"{name}.{next(numbers)}"])
             await producer.flush()
-            if table is not None and (waited_s := loop.time() - started_s) > self._wait_s_max(table):
+            if wait_s_max is not None and (waited_s := loop.time() - started_s) > wait_s_max:
                 self._world.odd(f"waited for the controller: {name} for {waited_s:.1f} s")
             await asyncio.sleep(self._rng.uniform(0, 3))
         producer.close()
-
-    def _wait_s_max(self, last: RoutingTable) -> float:
-        """A controller that keeps crashing can still move partitions between its crashes."""
-        has_changed = last.broker_ages_s is None or any(name in last.broker_ages_s for name in self._topics)
-        tables = [table for table in map(table_of, self._cluster.gateways) if table.version > last.version]
-        has_moved = any(self._leaderships(table) != self._leaderships(last) for table in tables)
-        return _WRITE_S_MAX + (has_changed or has_moved) * (CATCH_UP_S + HEAD_START_S)
-
-    def _leaderships(self, table: RoutingTable) -> list[tuple[int, int]]:
-        return [(route.leader_id, route.epoch_base) for name in self._topics for route in table.topics[name].partitions]
 
     async def _change_brokers(self) -> None:
         rng, cluster = self._rng, self._cluster
@@ -88,9 +77,14 @@ class _OutagePhase(Phase):
             await self._restore_nodes()
 
     async def _stop_controller(self) -> None:
-        """Wait until no move is in progress, because a move needs the controller, as a reassignment does in Kafka."""
-        self._last_table = await self._settled_routes()
+        """Wait until no move is in progress, because a move needs the controller, as a reassignment does in Kafka.
+        A controller that keeps crashing must not start one either."""
+        change = ConfigChange(key="auto.leader.rebalance.enable", op=0, value="false")
+        await self._call("alter_configs", [ConfigAlteration(resource_type=4, name="", changes=(change,))])
+        table = await self._settled_routes()
         controller = self._cluster.controller
+        has_changed = table.broker_ages_s is None or any(name in table.broker_ages_s for name in self._topics)
+        self._wait_s_max = _WRITE_S_MAX + has_changed * (CATCH_UP_S + HEAD_START_S)
         fault = self._rng.choice(("hang", "exit", "crash loop"))
         if fault == "hang":
             self._cluster.pause(controller, PHASE_S_MAX)
