@@ -154,6 +154,10 @@ DIFFERENCES = (
     Difference(  # ``Logs`` opens a new connection for each read
         "The start and end offsets in a lagging consumer's Fetch responses can be `gateway.plan_s_max` old.",
     ),
+    Difference(  # a fetch that does not wait synchronises the feed
+        "A consumer that has caught up can still get records for some milliseconds after DeleteRecords has removed "
+        "them.",
+    ),
     Difference(  # ``Sessions`` opens a new session after it has lost a connection
         "A fetch session belongs to its connection. On another connection, its id gets FETCH_SESSION_ID_NOT_FOUND.",
     ),
@@ -250,5 +254,12 @@ DIFFERENCES = (
     Difference(
         "`remote.storage.enable` is accepted without any broker setting.",
         withholds=lambda e: "Tiered Storage functionality is disabled" in (first(e.response, "error_message") or ""),
+    ),
+    Difference(
+        "Appending an empty element to a list setting has no effect. Kafka rejects it.",
+        withholds=lambda e: (
+            e.api is Api.INCREMENTAL_ALTER_CONFIGS
+            and "values must not be empty" in (first(e.response, "error_message") or "")
+        ),
     ),
 )
