@@ -87,7 +87,8 @@ def tables_that_reject_records(cluster: ClusterFacts) -> Iterator[Finding]:
                 what=f"The table of topic {quoted(table['topic'])} has rejected {count(number, 'record')}.",
                 evidence=f"The table with the suffix '_rejected' has each record and its reason.{example}",
                 advice="If the records are invalid, delete them from that table. Otherwise correct "
-                "raylog.table.schema or register the missing schema, and retry them:",
+                "raylog.table.schema, register the missing schema, or set raylog.table.siblings=always to keep values "
+                "of another type than their column's. Then retry the records:",
                 command=cluster.command("topics retry-rejected", table["topic"]),
                 about=("topics", table["topic"]),
             )

@@ -224,6 +224,7 @@ CASES: list[tuple[str, Any, str, Any]] = [
         tables(rejected_records=0),
     ),
     ("tables-that-reject-records", tables(rejected_records=1, rejected_reason="\x1b[2J"), r"'\x1b[2J'", tables()),
+    ("tables-that-reject-records", tables(rejected_records=1, rejected_reason=""), "table.siblings=always", tables()),
     ("tables-that-lack-values", tables(warnings=[["lacks values.", "In a.", "Do b."]]), "In a.", tables(warnings=[])),
     ("tables-that-lack-values", tables(warnings=[["lacks values.", "", "Do b."]]), "may read the topic", tables()),
     (
