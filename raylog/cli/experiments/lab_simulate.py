@@ -98,6 +98,7 @@ def simulate(
     """
     from raylog.lab.facts import duration
     from raylog.lab.overrides import setting_of
+    from raylog.lab.report.answers import labelled
     from raylog.lab.simulation.api import prepare
 
     settings = dict(map(setting_of, changes or ())) | trace_settings(unit, time_zone)
@@ -107,7 +108,7 @@ def simulate(
         target = writable_report(report or Path(f"{name}-simulated.html"))
         if (traced := simulation.experiment.trace) and traced.file and target.resolve() == traced.file.resolve():
             raise InvalidError(f"The report would overwrite the trace {target}: choose another file with --report.")
-        for assumption in simulation.notes:
+        for assumption in labelled(simulation.notes, simulation.trace_warnings):
             note(assumption)
         note(f"Simulating {duration(seconds)} of {name}.")
         try:

@@ -1,6 +1,6 @@
 """Puts a simulated run's figures into words, for both the report and the terminal."""
 
-from collections.abc import Iterator
+from collections.abc import Container, Iterable, Iterator
 from itertools import groupby
 from typing import Final, NamedTuple
 
@@ -75,6 +75,7 @@ def overloads(run: Figures) -> Iterator[tuple[float, float]]:
 
 def warnings(run: Figures) -> Iterator[str]:
     """Yield what a reader must know before trusting the figures."""
+    yield from run.trace_warnings
     if faults := run.policy_faults:
         more = f" The report lists {len(faults) - 1} more under 'Policy faults'." if len(faults) > 1 else ""
         yield f"The policy failed, so these figures are partly or wholly the default policy's. {faults[0]}{more}"
@@ -96,6 +97,11 @@ def warnings(run: Figures) -> Iterator[str]:
         )
     if (left := run.series["backlog_bytes"][-1]) > run.mean("demand_bytes_s") * run.window_s:
         yield f"The run ended before the cluster had caught up, with a backlog of {size(left)}."
+
+
+def labelled(notes: Iterable[str], warned: Container[str]) -> list[str]:
+    """Return the notes as lines for a terminal, with the warnings among them marked."""
+    return [f"Warning: {text}" if text in warned else text for text in notes]
 
 
 def _part_of(run: Figures, seconds: float) -> str:

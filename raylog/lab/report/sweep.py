@@ -6,7 +6,7 @@ from typing import Any, Final
 from raylog.lab.experiment_file import DEFAULT_POLICY
 from raylog.lab.facts import duration, money
 from raylog.lab.report import html, scatter
-from raylog.lab.report.answers import OVERRULED_ADVICE
+from raylog.lab.report.answers import OVERRULED_ADVICE, labelled
 from raylog.lab.simulation.figures import SIMULATED
 from raylog.lab.sweeps.figures import Spread, SweepFigures, Variant, label_of
 
@@ -29,7 +29,8 @@ def as_text(sweep: SweepFigures) -> str:
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     table = ["  ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
     remarks = [*_verdict(sweep), *_problems(sweep), *(f"Warning: {text}" for text in _overrulings(sweep))]
-    return "\n".join([sweep.title, _scope(sweep), "", *table, "", *remarks, *sweep.notes, SIMULATED])
+    notes = labelled(sweep.notes, sweep.trace_warnings)
+    return "\n".join([sweep.title, _scope(sweep), "", *table, "", *remarks, *notes, SIMULATED])
 
 
 def page(sweep: SweepFigures, data: Mapping[str, Any]) -> str:
@@ -38,6 +39,7 @@ def page(sweep: SweepFigures, data: Mapping[str, Any]) -> str:
         html.heading(title, 1),
         html.paragraph(_scope(sweep), "soft"),
         html.notice(SIMULATED),
+        *(html.notice(text, is_bad=True) for text in sweep.trace_warnings),
         *(html.notice(problem, is_bad=True) for problem in (*_problems(sweep), *_overrulings(sweep))),
         *(html.paragraph(verdict, "verdict") for verdict in _verdict(sweep)),
         scatter.figure(sweep),

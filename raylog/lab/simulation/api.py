@@ -1,5 +1,6 @@
 """Simulates an experiment, with the changes that a command line or a notebook makes to its file."""
 
+import warnings
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -35,6 +36,8 @@ class Simulation:
     scenario: Scenario
     notes: tuple[str, ...]
     """Sentences on what was assumed or ignored."""
+    trace_warnings: tuple[str, ...]
+    """Those of the notes that report a guess on which the trace's total depends."""
     settings: Mapping[str, object]
 
     def run(self, progress: Callable[[float], None] | None = None) -> Result:
@@ -48,6 +51,7 @@ class Simulation:
             about=self.experiment.about,
             source=self.experiment.source,
             notes=self.notes,
+            trace_warnings=self.trace_warnings,
             settings=self.settings,
         )
 
@@ -67,9 +71,13 @@ def simulate(
     ``settings`` overrides keys of the file, limits and broker settings, as in ``{"load.0.peak": "2GiB/s",
     "scaling.down_s": 600}``. ``progress`` is called with the seconds simulated so far.
 
-    Raises InvalidError if an input is invalid, or needs something that is not modelled.
+    Warns of each guess on which the trace's total depends. Raises InvalidError if an input is invalid, or needs
+    something that is not modelled.
     """
-    return prepare(experiment, seed=seed, policy=policy, trace=trace, settings=settings).run(progress)
+    simulation = prepare(experiment, seed=seed, policy=policy, trace=trace, settings=settings)
+    for text in simulation.trace_warnings:
+        warnings.warn(text, stacklevel=2)
+    return simulation.run(progress)
 
 
 def prepare(
@@ -94,7 +102,13 @@ def prepare(
             raise InvalidError("There are options for a trace, but no trace: name it with --trace or 'trace.file'.")
         rates = read(chosen.trace.file, chosen.trace.options)
     scenario, notes = scenario_of(chosen, rates)
-    return Simulation(experiment=chosen, scenario=scenario, notes=notes, settings=dict(settings or {}))
+    return Simulation(
+        experiment=chosen,
+        scenario=scenario,
+        notes=notes,
+        trace_warnings=rates.warnings if rates else (),
+        settings=dict(settings or {}),
+    )
 
 
 def _experiment(name: str | Path | None, trace: Trace | str | Path | None, settings: dict[str, object]) -> Experiment:

@@ -35,6 +35,7 @@ def evaluate(
     about: str = "",
     source: str = "",
     notes: Sequence[str] = (),
+    trace_warnings: Sequence[str] = (),
     settings: Mapping[str, object] | None = None,
 ) -> Result:
     """``settings`` are those that override the experiment's file, whose text is ``source``."""
@@ -73,6 +74,7 @@ def evaluate(
         limited_s=_total(timeline.seconds[needed > ideal]),
         policy_faults=[f"At {duration(max(0, one.at_s))}: {one.label.rstrip('.')}." for one in timeline.policy_faults],
         notes=[*notes, *_file_system_notes(scenario, costs)],
+        trace_warnings=list(trace_warnings),
         assumptions=_assumptions(scenario, timeline),
         not_modelled=list(NOT_MODELLED),
         source=source,

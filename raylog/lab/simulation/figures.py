@@ -95,6 +95,8 @@ class Figures:
     policy_faults: Sequence[str]
     notes: Sequence[str] = field(repr=False)
     """How the experiment and its trace were interpreted."""
+    trace_warnings: Sequence[str] = field(default_factory=list, repr=False)
+    """Those of the notes that report a guess on which the trace's total depends."""
     assumptions: Mapping[str, str] = field(repr=False)
     not_modelled: Sequence[str] = field(repr=False)
     source: str = field(repr=False)

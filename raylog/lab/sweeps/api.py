@@ -1,5 +1,6 @@
 """Simulates an experiment under several settings, policies and seeds, as Ray tasks."""
 
+import warnings
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing
 from dataclasses import replace
@@ -8,6 +9,7 @@ from itertools import islice
 from pathlib import Path
 
 from raylog.lab.facts import duration, money
+from raylog.lab.report.answers import labelled
 from raylog.lab.simulation.api import Simulation
 from raylog.lab.sweeps.figures import Run
 from raylog.lab.sweeps.grid import Grid, grid_of
@@ -36,12 +38,14 @@ def sweep(
     ``address``, or else on a private one, at most ``jobs`` at a time. ``progress``, such as ``print``, gets a line for
     each run.
 
-    Raises InvalidError before any run starts if an input is invalid. After a failed run or Ctrl-C, it returns the
-    finished runs, and ``is_complete`` is false.
+    Warns as ``simulate`` does. Raises InvalidError before any run starts if an input is invalid. After a failed run or
+    Ctrl-C, it returns the finished runs, and ``is_complete`` is false.
     """
     grid = grid_of(
         experiment, settings=settings or {}, policies=policies, seeds=seeds, trace=trace, one_at_a_time=one_at_a_time
     )
+    for text in grid.figures.trace_warnings:
+        warnings.warn(text, stacklevel=2)
     return run_grid(grid, address, jobs, progress or (lambda _: None))
 
 
@@ -53,7 +57,7 @@ def run_grid(grid: Grid, address: str | None, jobs: int | None, note: Callable[[
     calls = [partial(_run, simulation) for simulation in grid.simulations]
     ended: dict[int, Run] = {}
     reason, is_interrupted = "", False
-    for assumption in figures.notes:
+    for assumption in labelled(figures.notes, figures.trace_warnings):
         note(assumption)
     note(f"Simulating {len(calls)} {'run' if len(calls) == 1 else 'runs'} of {figures.name}.")
     try:
@@ -73,6 +77,7 @@ def run_grid(grid: Grid, address: str | None, jobs: int | None, note: Callable[[
         settings=figures.settings,
         variants=[replace(variant, runs=list(islice(runs, len(variant.runs)))) for variant in figures.variants],
         notes=figures.notes,
+        trace_warnings=figures.trace_warnings,
         is_interrupted=is_interrupted,
     )
 

@@ -86,6 +86,8 @@ class SweepFigures:
     """The settings that all runs share."""
     variants: Sequence[Variant] = field(repr=False)
     notes: Sequence[str] = field(default=(), repr=False)
+    trace_warnings: Sequence[str] = field(default=(), repr=False)
+    """Those of the notes that report a guess on which the trace's total depends."""
     is_interrupted: bool = False
 
     @property

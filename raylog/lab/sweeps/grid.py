@@ -123,6 +123,7 @@ class _Builder:
             settings=self._fixed,
             variants=[replace(variant, number=number) for number, (variant, _) in enumerate(rows, 1)],
             notes=[*notes, *dict.fromkeys(note for simulation in simulations for note in simulation.notes)],
+            trace_warnings=list(dict.fromkeys(text for one in simulations for text in one.trace_warnings)),
         )
         return Grid(figures, simulations)
 

@@ -4,6 +4,7 @@ import re
 from collections import Counter
 from typing import Final, NamedTuple
 
+from raylog.lab.traces.notes import Notes
 from raylog.lab.traces.trace import TraceError, quoted
 from raylog.lab.traces.units import Unit, unit_in
 
@@ -55,7 +56,7 @@ class Column(NamedTuple):
         return named
 
 
-def columns_of(labels: list[str], full_labels: list[str], chosen: str | None, notes: list[str]) -> list[Column]:
+def columns_of(labels: list[str], full_labels: list[str], chosen: str | None, notes: Notes) -> list[Column]:
     """Return one statistic of one metric for each source, or nothing if the labels have no statistics.
 
     ``chosen`` is ``trace.column``, which may be a label, a metric or a statistic.
@@ -79,7 +80,13 @@ def columns_of(labels: list[str], full_labels: list[str], chosen: str | None, no
     # The same metric without a topic is that of a whole broker.
     columns = [one for one in columns if one.topic] or columns
     read = dict.fromkeys(f"{one.statistic} over {one.period_s} s" for one in columns)
-    notes.append(f"CloudWatch's {metrics[0]} was read from its {' and '.join(read)}.")
+    notes.add(f"CloudWatch's {metrics[0]} was read from its {' and '.join(read)}.")
+    if others := sorted({one.statistic for one in columns} - {"Average", "Sum"}):
+        notes.add(
+            f"The statistic {quoted(*others)} was read as the mean rate: download the Average, or confirm the "
+            "statistic with trace.column.",
+            is_warning=chosen is None,
+        )
     return columns
 
 

@@ -9,6 +9,7 @@ from typing import Any, Final
 import numpy as np
 from numpy.typing import NDArray
 
+from raylog.lab.traces.notes import Notes
 from raylog.lab.traces.trace import DAYS_MAX, VALUES_MAX, TraceError, check_size, quoted
 
 _GAP_MS_MAX: Final = 2 * 3_600_000
@@ -49,7 +50,7 @@ def check_duration(samples: Samples) -> None:
         )
 
 
-def merge_duplicates(samples: Samples, how: str | None, lacks_seconds: bool, notes: list[str]) -> None:
+def merge_duplicates(samples: Samples, how: str | None, lacks_seconds: bool, notes: Notes) -> None:
     """Leave one sample for each series and time. ``how`` is ``trace.duplicates``."""
     repeats = samples.continues & (np.diff(samples.ms) == 0)
     if not repeats.any():
@@ -58,9 +59,9 @@ def merge_duplicates(samples: Samples, how: str | None, lacks_seconds: bool, not
     counts = np.diff(starts, append=len(samples.ms))
     conflicts = repeats & (np.diff(samples.values) != 0)
     if how is None and not conflicts.any():
-        notes.append(f"Repeated values were counted once ({repeats.sum():,}): to add them, set trace.duplicates=sum.")
+        notes.warn(f"Repeated values were counted once ({repeats.sum():,}): to add them, set trace.duplicates=sum.")
     elif how is None and lacks_seconds and np.median(counts) > 1 and (np.diff(samples.ms) == 60_000).any():
-        notes.append("The times have no seconds, so each minute's values were averaged (trace.duplicates=mean).")
+        notes.warn("The times have no seconds, so each minute's values were averaged (trace.duplicates=mean).")
     elif how is None:
         raise TraceError(
             "the series already has another value at this time: add --set trace.duplicates=sum or "
@@ -82,11 +83,14 @@ def looks_cumulative(samples: Samples) -> bool:
     return bool(rises.max() >= max(4, (samples.series == rises.argmax()).sum() / 2))
 
 
-def differentiate(samples: Samples, notes: list[str]) -> None:
+def differentiate(samples: Samples, is_guess: bool, notes: Notes) -> None:
     """Replace counters with their increase per second. A reset leaves a gap."""
     increases, elapsed_ms = np.diff(samples.values), np.diff(samples.ms)
     resets = (samples.continues & (increases < 0)).sum()
-    notes.append(f"The values were read as counters, and converted to rates (resets: {resets:,}).")
+    remedy = " If they are rates already, set trace.values=rates." if is_guess else ""
+    notes.add(
+        f"The values were read as counters, and converted to rates (resets: {resets:,}).{remedy}", is_warning=is_guess
+    )
     kept = np.flatnonzero(samples.continues & (increases >= 0))
     if not len(kept):
         raise TraceError("its values only fall, so they are not counters: add --set trace.values=rates.")
@@ -96,8 +100,7 @@ def differentiate(samples: Samples, notes: list[str]) -> None:
 
 def step_ms_of(samples: Samples, series_count: int) -> int:
     """Return the usual interval between samples, or for irregular ones a step that divides all intervals."""
-    intervals = np.diff(samples.ms)[samples.continues]
-    intervals = intervals[intervals > 0]
+    intervals = _intervals_ms(samples)
     if not len(intervals):
         raise TraceError("no series has values at two different times: use a longer period.")
     usual = int(np.quantile(intervals, 0.5, method="lower"))
@@ -107,7 +110,21 @@ def step_ms_of(samples: Samples, series_count: int) -> int:
         not is_regular and common > 1000 and np.ptp(samples.ms) / common * series_count < VALUES_MAX
     ):
         return common
-    return round(usual, -3) if usual > 5000 else usual
+    return _rounded_ms(usual)
+
+
+def _intervals_ms(samples: Samples) -> NDArray[np.int64]:
+    """Return the intervals between each series' distinct times."""
+    intervals = np.diff(samples.ms)[samples.continues]
+    return intervals[intervals > 0]
+
+
+def _rounded_ms(step_ms: int) -> int:
+    return round(step_ms, -3) if step_ms > 5000 else step_ms
+
+
+def _fillable_steps_max(step_ms: int) -> float:
+    return max(_GAP_STEPS_MAX, _GAP_MS_MAX / step_ms)
 
 
 def has_one_total_per_step(samples: Samples, step_ms: int) -> bool:
@@ -118,10 +135,16 @@ def has_one_total_per_step(samples: Samples, step_ms: int) -> bool:
     return bool(np.mean(advances == 1) >= (1 if (elapsed_ms % step_ms).any() else 0.9))
 
 
-def is_erratic(samples: Samples, step_ms: int) -> bool:
-    """Return whether the times resemble those of requests rather than of measurements."""
-    intervals = np.diff(samples.ms)[samples.continues]
-    return len(intervals) >= 20 and bool(np.mean(abs((intervals / step_ms + 0.5) % 1 - 0.5) <= 0.1) < 0.5)
+def step_around_gaps_ms(samples: Samples, gaps: str | None) -> int | None:
+    """Return the step of periodic totals with gaps to fill, even if rows are late, or None for other totals."""
+    if gaps == "zero" or (repeated_share(samples) and not repeats_are_copies(samples)):
+        return None
+    intervals = _intervals_ms(samples)
+    steps = np.rint(intervals / np.median(intervals))
+    if steps.min() < 1 or not 0.9 <= np.mean(steps == 1) < 1:
+        return None
+    step_ms = _rounded_ms(round(intervals[steps == 1].mean()))  # unlike the median, the mean cancels out the delays
+    return step_ms if gaps == "interpolate" or steps.max() - 1 <= _fillable_steps_max(step_ms) else None
 
 
 def log_step_ms(samples: Samples, step_ms: int) -> int:
@@ -151,7 +174,7 @@ def hold(samples: Samples, periods_ms: NDArray[np.int64], step_ms: int) -> None:
 
 
 def totals_on_grid(
-    samples: Samples, series_count: int, step_ms: int, gaps: str | None, notes: list[str]
+    samples: Samples, series_count: int, step_ms: int, gaps: str | None, notes: Notes
 ) -> NDArray[np.float64]:
     """Return the rates by step and series for totals at irregular times. Every byte is counted once."""
     elapsed_ms = samples.ms - samples.ms.min()
@@ -168,12 +191,18 @@ def totals_on_grid(
             ends_ms = np.r_[ms, min(ms[-1] + step_ms, edges_ms[-1])]
             totals[:, number] = np.diff(np.interp(edges_ms, ends_ms, np.r_[0, values.cumsum()])).clip(0)
     how = "" if gaps == "zero" else " Each was spread until the next: to keep it in its step, set trace.gaps=zero."
-    notes.append(f"The totals have irregular times, and were added up in steps of {step_ms / 1000:g} s.{how}")
+    notes.add(f"The totals have irregular times, and were added up in steps of {step_ms / 1000:g} s.{how}")
+    intervals = _intervals_ms(samples)
+    if gaps != "zero" and len(intervals) and intervals.max() >= 2 * max(step_ms, np.median(intervals)):
+        notes.warn(
+            f"Pauses of up to {intervals.max() / 1000:,.10g} s between the totals were not filled in: if no rows are "
+            "missing, set trace.gaps=zero, and otherwise export rates or totals at regular times."
+        )
     return totals * (1000 / step_ms)
 
 
 def on_grid(
-    samples: Samples, blanks: Samples | None, names: Sequence[str], step_ms: int, gaps: str | None, notes: list[str]
+    samples: Samples, blanks: Samples | None, names: Sequence[str], step_ms: int, gaps: str | None, notes: Notes
 ) -> NDArray[np.float64]:
     """Return the rates by step and series. A series is zero before its first and after its last sample or blank."""
     start_ms = samples.ms.min()
@@ -184,7 +213,7 @@ def on_grid(
     count = int(steps_of(samples.ms.max())) + 1
     check_size(count * len(names), VALUES_MAX, f"values ({len(names):,} series at steps of {step_ms / 1000:g} s)")
     if ((samples.ms - start_ms) % step_ms).any():
-        notes.append(f"The times are irregular, so the values were averaged over steps of {step_ms / 1000:g} s.")
+        notes.add(f"The times are irregular, so the values were averaged over steps of {step_ms / 1000:g} s.")
     firsts, lasts = np.full(len(names), count), np.full(len(names), -1)
     if blanks is not None:
         np.minimum.at(firsts, blanks.series, steps_of(blanks.ms).clip(0))
@@ -207,7 +236,7 @@ def on_grid(
         if missing := last - first + 1 - len(known):
             lengths = np.diff(steps, prepend=first - 1, append=last + 1) - 1
             filled, longest = filled + missing, max(longest, lengths.max())
-            if gaps is None and longest > max(_GAP_STEPS_MAX, _GAP_MS_MAX / step_ms):
+            if gaps is None and longest > _fillable_steps_max(step_ms):
                 raise TraceError(
                     f"{quoted(names[number])} has a gap of {longest * step_ms / 3_600_000:.1f} hours here: add --set "
                     "trace.gaps=interpolate or trace.gaps=zero.",
@@ -217,11 +246,12 @@ def on_grid(
                 rates[first : last + 1, number] = np.interp(np.arange(first, last + 1), known, rates[known, number])
     if filled:
         how = "read as zero." if gaps == "zero" else "interpolated: if they mean no traffic, set trace.gaps=zero."
-        notes.append(
-            f"Gaps of up to {longest * step_ms / 1000:,.10g} s ({filled:,} of {rates.size:,} values) were {how}"
+        notes.add(
+            f"Gaps of up to {longest * step_ms / 1000:,.10g} s ({filled:,} of {rates.size:,} values) were {how}",
+            is_warning=gaps is None,
         )
     if partial:
-        notes.append(
+        notes.add(
             f"These series cover only part of the trace, and are zero for the rest: {quoted(*dict.fromkeys(partial))}."
         )
     return rates

@@ -8,6 +8,7 @@ from numpy.typing import NDArray
 
 from raylog.lab.traces.grid import Samples
 from raylog.lab.traces.layout import SeriesKey, labels_in
+from raylog.lab.traces.notes import Notes
 from raylog.lab.traces.trace import SERIES_MAX, TraceError, check_size, quoted
 
 _MEASURE_HEADING: Final = re.compile(r"query|_*(metric|measure(ment)?|field|stat(istic)?)(.?name)?|direction", re.I)
@@ -24,7 +25,7 @@ class TextColumn(NamedTuple):
 
 
 def split_series(
-    samples: Samples, keys: list[SeriesKey], columns: list[TextColumn], has_topics: bool, notes: list[str]
+    samples: Samples, keys: list[SeriesKey], columns: list[TextColumn], has_topics: bool, notes: Notes
 ) -> tuple[list[SeriesKey], list[str]]:
     """Renumber the samples' series, and return their keys and the headings of the columns that were used.
 
@@ -53,9 +54,9 @@ def split_series(
                 "or add them up with --set trace.duplicates=sum."
             )
     headings = [column.heading for column in columns]
-    notes.append(f"These columns tell the series apart: {quoted(*headings)}.")
+    notes.add(f"These columns tell the series apart: {quoted(*headings)}.")
     if not _differ_at_one_time(samples):
-        notes.append("These series have equal values: if they are copies of each other, set trace.duplicates=mean.")
+        notes.warn("These series have equal values: if they are copies of each other, set trace.duplicates=mean.")
     has_names = has_topics or len({key.name for key in keys}) > 1 or "topic" in labels_in(keys[0].name)
     found = []
     for at in firsts:
@@ -64,6 +65,23 @@ def split_series(
         found.append(SeriesKey(name, key.partition, int(samples.rows[at])))
     samples.series = ids.astype(np.int32)
     return found, headings
+
+
+def alternating(samples: Samples, columns: list[TextColumn]) -> list[str]:
+    """Return the headings of the columns whose few texts take turns within a series.
+
+    Such rows may come from several sources, which ``split_series`` cannot detect because their times never coincide.
+    """
+    columns = [column for column in columns if 1 < len(column.texts) <= len(column.ids) / 3]
+    if not columns:
+        return []
+    order = np.lexsort((samples.ms, samples.series))
+    advances = (np.diff(samples.series[order]) == 0) & (np.diff(samples.ms[order]) > 0)
+    return [
+        column.heading
+        for column in columns
+        if 2 * np.count_nonzero(np.diff(column.ids[order])[advances]) > advances.sum()
+    ]
 
 
 def _has_parallel_series(samples: Samples) -> bool:

@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 
 import pyarrow as pa
 
+from raylog.lab.traces.notes import Notes
 from raylog.lab.traces.numbers import MISSING
 from raylog.lab.traces.times import is_time_heading, looks_like_time
 from raylog.lab.traces.trace import SERIES_MAX, Series, TraceError, quoted
@@ -49,6 +50,8 @@ class Layout:
     rates: list[int]
     texts: list[int]
     """Further columns that may tell series apart."""
+    query: str
+    """The first cell of a column with the query, if there is one."""
     query_unit: Unit | None
     """The unit that a column with the query implies."""
     is_wide: bool
@@ -58,7 +61,7 @@ class Layout:
     """Whether a row shows that its topic existed, even without a rate. Charts pad their series with empty values."""
 
 
-def layout_of(headings: list[str], columns: list[pa.Array], chosen: str | list[int] | None, notes: list[str]) -> Layout:
+def layout_of(headings: list[str], columns: list[pa.Array], chosen: str | list[int] | None, notes: Notes) -> Layout:
     """Assign the columns by their headings and first cells. Raises TraceError.
 
     ``chosen`` is ``trace.column``, or the columns that are known to hold one series each.
@@ -85,7 +88,7 @@ def layout_of(headings: list[str], columns: list[pa.Array], chosen: str | list[i
     topic = next(iter(named(_TOPIC) or tagged or [number for number in named(_SERIES) if number in texts]), None)
     if topic is None and len(texts) == len(rates) == 1 and len(cells[texts[0]]) == len(cells[time[0]]):
         topic = texts[0]
-        notes.append(f"The column {quoted(headings[topic])} was read as the topic.")
+        notes.add(f"The column {quoted(headings[topic])} was read as the topic.")
     if isinstance(chosen, list):
         rates, topic, partition = chosen, None, None
     elif chosen is not None and not (rates := named(re.escape(chosen))):
@@ -95,7 +98,8 @@ def layout_of(headings: list[str], columns: list[pa.Array], chosen: str | list[i
     is_wide = topic is None and partition is None and not _are_measures([headings[number] for number in rates])
     is_wide |= isinstance(chosen, list) and len(headings) > 2
     if not is_wide:
-        rates = [_rate_column(headings, rates)]
+        rates = [_rate_column(headings, rates, notes)]
+    query = cells[queries[0]][0] if queries else ""
     unused = [number for number in left if number not in {*rates, topic, partition}]
     return Layout(
         time=time,
@@ -104,7 +108,8 @@ def layout_of(headings: list[str], columns: list[pa.Array], chosen: str | list[i
         unit=unit,
         rates=rates,
         texts=[number for number in unused if number in texts or number in named(_SOURCE)],
-        query_unit=_query_unit(cells[queries[0]][0]) if queries else None,
+        query=query,
+        query_unit=_query_unit(query),
         is_wide=is_wide,
         unused=unused,
         lists_topics=bool(named(_TOPIC)),
@@ -151,12 +156,20 @@ def _measure(heading: str) -> str | None:
     return (unit_in(heading) or Unit()).measure
 
 
-def _rate_column(headings: list[str], candidates: list[int]) -> int:
+def _rate_column(headings: list[str], candidates: list[int], notes: Notes) -> int:
     plain = [number for number in candidates if _is(_RATE, without_unit(headings[number]))]
     in_bytes = [number for number in plain if _measure(headings[number]) == "bytes"]
     per_time = [number for number in in_bytes if re.search(r"(?i)/|per|ps|_s", headings[number])]
     for found in (candidates, per_time, plain):
         if len(found) == 1:
+            # The only heading in bytes is no guess.
+            sized = [number for number in candidates if _measure(headings[number]) == "bytes"]
+            if found not in (candidates, sized):
+                others = quoted(*(headings[number] for number in candidates if number not in found))
+                notes.warn(
+                    f"The produced rate was read from {quoted(headings[found[0]])} rather than {others}: to choose "
+                    "the column, set trace.column."
+                )
             return found[0]
     raise TraceError(
         f"the produced rate may be in any of {quoted(*(headings[number] for number in candidates))}: choose one with "
@@ -183,7 +196,12 @@ def labels_in(name: str) -> dict[str, str]:
     return dict(_LABEL.findall(name))
 
 
-def series_of(keys: Sequence[SeriesKey], totals: Collection[int], notes: list[str]) -> list[Series | None]:
+def without_labels(name: str) -> str:
+    """Remove the topic, the partition and any other labels in braces."""
+    return _LABEL.sub("", name.partition("{")[0])
+
+
+def series_of(keys: Sequence[SeriesKey], totals: Collection[int], notes: Notes) -> list[Series | None]:
     """Return the series for each key, or None if its index is in ``totals``. Raises TraceError."""
     labels = {key.name: labels_in(key.name) for at, key in enumerate(keys) if at not in totals}
     metrics = {name.partition("{")[0] for name, own in labels.items() if "topic" in own and "{" in name}
@@ -203,8 +221,6 @@ def series_of(keys: Sequence[SeriesKey], totals: Collection[int], notes: list[st
         if is_whole.setdefault(series.topic, series.partition is None) != (series.partition is None):
             raise TraceError(f"{quoted(series.topic)} has rates with and without a partition: keep one kind.", row)
         found.append(series)
-    if len(set(found) - {None}) < len(found) - found.count(None):
-        notes.append("Series of the same topic and partition, such as one for each broker, were added up.")
     return found
 
 
@@ -220,7 +236,7 @@ def _partition(text: str, row: int | None) -> int | None:
     return int(found[1])
 
 
-def _valid_topics(names: list[str], notes: list[str]) -> dict[str, str]:
+def _valid_topics(names: list[str], notes: Notes) -> dict[str, str]:
     """Give each name a distinct topic name that Kafka accepts."""
     topics = {name: name for name in names if re.fullmatch(r"[\w.-]{1,249}", name, re.ASCII) and name.strip(".")}
     taken = set(topics)
@@ -232,5 +248,5 @@ def _valid_topics(names: list[str], notes: list[str]) -> dict[str, str]:
         taken.add(topic)
         topics[name] = topic
     if invalid:
-        notes.append(f"These series were renamed, and each was read as a topic's produced traffic: {quoted(*invalid)}.")
+        notes.add(f"These series were renamed, and each was read as a topic's produced traffic: {quoted(*invalid)}.")
     return topics

@@ -8,6 +8,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from raylog.lab.traces.notes import Notes
 from raylog.lab.traces.trace import TraceError, quoted
 from raylog.lab.traces.units import Unit, unit_of
 
@@ -55,7 +56,7 @@ class NumberParser:
         if self._ambiguous is None and (at := pc.index(pc.match_substring_regex(numbers, "[.,]"), True).as_py()) >= 0:
             self._ambiguous = (cells[at].as_py(), int(rows[at]))
 
-    def take_values(self, prefers_point: bool, notes: list[str]) -> NDArray[np.float64]:
+    def take_values(self, prefers_point: bool, notes: Notes) -> NDArray[np.float64]:
         """Return all values, with NaN for missing ones. Raises TraceError if the decimal mark is still open."""
         if len(self._readings) > 1 and self._ambiguous is not None:
             text, row = self._ambiguous
@@ -65,7 +66,7 @@ class NumberParser:
                     "or trace.decimal=comma.",
                     row,
                 )
-            notes.append(f"Values such as {quoted(text)} were read as in English: otherwise set trace.decimal=comma.")
+            notes.warn(f"Values such as {quoted(text)} were read as in English: otherwise set trace.decimal=comma.")
         values = np.concatenate(next(iter(self._readings.values())))
         self._readings.clear()
         return values

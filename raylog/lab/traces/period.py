@@ -5,6 +5,7 @@ from dataclasses import replace
 from datetime import datetime, timedelta
 from typing import NamedTuple
 
+from raylog.lab.traces.notes import Notes
 from raylog.lab.traces.times import Times, parse_times
 from raylog.lab.traces.trace import TraceError, TraceOptions, quoted
 from raylog.lab.yaml_table import seconds_in
@@ -28,7 +29,7 @@ def period_of(times: Times, heading: str, options: TraceOptions) -> Period | Non
     def parsed_ms(text: str) -> int | None:
         like_file = replace(options, dates=times.dates, time_zone=str(times.zone))
         try:
-            return int(parse_times({text: 0}, heading, like_file, []).ms[0])
+            return int(parse_times({text: 0}, heading, like_file, Notes()).ms[0])
         except TraceError:
             return None
 

@@ -1,4 +1,4 @@
-"""Reads a trace from a CSV or Parquet file. Every assumption becomes a note, and a risky one an error."""
+"""Reads a trace from a CSV or Parquet file. Every assumption becomes a note, a warning or an error."""
 
 from copy import copy
 from itertools import chain
@@ -12,10 +12,12 @@ from numpy.typing import NDArray
 
 from raylog.lab.traces import cloudwatch, grid
 from raylog.lab.traces.cells import Cells
+from raylog.lab.traces.consumed import warn_of_consumed
 from raylog.lab.traces.files import Table, open_table
 from raylog.lab.traces.grid import Samples
-from raylog.lab.traces.keys import split_series
+from raylog.lab.traces.keys import alternating, split_series
 from raylog.lab.traces.layout import Layout, SeriesKey, is_counter, layout_of, series_of, series_unit
+from raylog.lab.traces.notes import Notes
 from raylog.lab.traces.period import Period, period_of
 from raylog.lab.traces.times import Times, parse_times
 from raylog.lab.traces.totals import totals_in
@@ -54,15 +56,13 @@ class _Kind(NamedTuple):
     units: set[Unit]
     may_be_counters: bool
     has_counter_names: bool
-    has_amount_heading: bool
-    """Whether the heading is one such as ``bytes``."""
 
 
 class _Reader:
     def __init__(self, table: Table, options: TraceOptions) -> None:
         self._table = table
         self._options = options
-        self._notes: list[str] = []
+        self._notes = Notes()
         self._metrics = cloudwatch.columns_of(table.headings, table.full_labels, options.column, self._notes)
         self._unit = None if options.unit is None else unit_of(options.unit.replace("_", " "))
         if options.unit is not None and not (self._unit and self._unit.measure):
@@ -76,9 +76,14 @@ class _Reader:
         layout, cells = self._load()
         samples, times = self._samples(cells, headings[layout.time[-1]])
         period = period_of(times, headings[layout.time[-1]], options)
-        keys = self._keys(samples, cells, layout)
+        keys, sources = self._keys(samples, cells, layout)
         heading = "" if layout.is_wide else headings[layout.rates[0]]
         units = self._convert(samples, cells, self._default_units(layout, heading, keys))
+        if sources and {unit.period_s for unit in units} != {PER_INTERVAL}:
+            notes.warn(
+                f"Rows that differ in {quoted(*sources)} were read as one series, because their times differ: to add "
+                "them up, give them the same times, and otherwise set trace.duplicates=mean."
+            )
 
         samples.keep(np.lexsort((samples.ms, samples.series)))
         # A short period of rates may keep rising too.
@@ -87,21 +92,44 @@ class _Reader:
             keys = _select(samples, keys, period, may_be_counters or options.values == "counters")
         grid.check_duration(samples)
         names = [key.name for key in keys]
-        kind = _Kind(units, may_be_counters, is_counter(heading) or all(map(is_counter, names)), bool(unit_in(heading)))
+        kind = _Kind(units, may_be_counters, is_counter(heading) or all(map(is_counter, names)))
         start_ms, step_ms, rates = self._rates(samples, names, kind, layout, times.lacks_seconds)
         if period is not None and options.to is not None:
             rates = rates[: max(1, -((start_ms - period.to_ms) // step_ms))]
         totals = totals_in(names, rates, layout.lists_topics, options.totals, notes)
-        distinct, rates = _by_series(series_of(keys, totals, notes), rates)
+        series = series_of(keys, totals, notes)
+        distinct, rates = _by_series(series, rates)
+        if len(distinct) < len(series) - len(totals):
+            self._note_added_series()
+        warn_of_consumed(self._measures(layout, heading, [n for at, n in enumerate(names) if at not in totals]), notes)
         return Trace(
             start_ms=start_ms,
             step_s=step_ms / 1000,
             series=distinct,
             rates=rates,
             record_bytes=options.record_bytes,
-            notes=tuple(dict.fromkeys(notes)),
+            notes=notes.texts,
+            warnings=notes.warnings,
             zone=times.zone,
         )
+
+    def _note_added_series(self) -> None:
+        # CloudWatch has each broker's own share of a topic, whereas other files may have a series for each replica.
+        is_guess = not self._metrics and self._options.duplicates != "sum"
+        remedy = " If they are replicas, export only the leaders' rates, and otherwise set trace.duplicates=sum."
+        self._notes.add(
+            "Series of the same topic and partition, such as one for each broker, were added up."
+            + (remedy if is_guess else ""),
+            is_warning=is_guess,
+        )
+
+    def _measures(self, layout: Layout, heading: str, names: list[str]) -> list[str]:
+        """Return the texts that may say what was measured, apart from a column that the user has chosen."""
+        is_chosen = self._options.column is not None
+        if self._metrics:
+            return [] if is_chosen else [column.metric for column in self._metrics]
+        in_headings, in_cells = (names, []) if layout.is_wide else ([heading], [] if layout.lists_topics else names)
+        return [layout.query, *in_cells, *([] if is_chosen else in_headings)]
 
     def _load(self) -> tuple[Layout, Cells]:
         table, headings = self._table, list(self._table.headings)
@@ -119,15 +147,20 @@ class _Reader:
             cells.add(columns)
         return layout, cells
 
-    def _keys(self, samples: Samples, cells: Cells, layout: Layout) -> list[SeriesKey]:
+    def _keys(self, samples: Samples, cells: Cells, layout: Layout) -> tuple[list[SeriesKey], list[str]]:
+        """Return the series' keys, and the ignored columns that may name further sources of a series."""
         keys = cells.series()
         used: list[str] = []
+        sources: list[str] = []
         if self._options.duplicates is None and not self._metrics:
-            keys, used = split_series(samples, keys, cells.take_texts(), layout.lists_topics, self._notes)
-        series_of(keys, {at for at, key in enumerate(keys) if not key.name}, [])  # a wrong name explains later errors
+            texts = cells.take_texts()
+            keys, used = split_series(samples, keys, texts, layout.lists_topics, self._notes)
+            sources = [] if used else alternating(samples, texts)
+        # A wrong name explains later errors.
+        series_of(keys, {at for at, key in enumerate(keys) if not key.name}, Notes())
         if ignored := [heading for at in layout.unused if (heading := self._table.headings[at]) not in used]:
-            self._notes.append(f"These columns were ignored: {quoted(*ignored)}.")
-        return keys
+            self._notes.add(f"These columns were ignored: {quoted(*ignored)}.")
+        return keys, sources
 
     def _default_units(self, layout: Layout, heading: str, keys: list[SeriesKey]) -> list[Unit | None]:
         """Return each series' unit, for cells without one."""
@@ -145,6 +178,8 @@ class _Reader:
         step_ms = grid.step_ms_of(samples, len(names))
         are_totals = {unit.period_s for unit in kind.units} == {PER_INTERVAL} and self._options.values != "counters"
         is_log = are_totals and not grid.has_one_total_per_step(samples, step_ms)
+        if is_log and (periodic_ms := grid.step_around_gaps_ms(samples, gaps)):
+            is_log, step_ms = False, periodic_ms
         has_repeats = are_totals and grid.repeated_share(samples) > 0.1
         has_copies = has_repeats and duplicates is None and grid.repeats_are_copies(samples)
         if has_repeats and not is_log and not has_copies:
@@ -160,6 +195,8 @@ class _Reader:
         if not samples.values.any():
             raise TraceError("all its rates are zero or empty: use a period with traffic.")
         if is_log:
+            if duplicates is None and not has_copies and grid.repeated_share(samples):
+                notes.warn("Totals with the same time were added up: if they are copies, set trace.duplicates=mean.")
             step_ms, duplicates = grid.log_step_ms(samples, step_ms), None if has_copies else duplicates or "sum"
         grid.merge_duplicates(samples, duplicates, lacks_seconds and not layout.unused, notes)
         if is_log:
@@ -195,7 +232,7 @@ class _Reader:
         samples = Samples(series=series_ids, ms=times.ms[time_ids], values=values, rows=rows)
         if (times.ms != times.later_ms).any():
             _resolve_repeated_hour(samples, times.later_ms[time_ids])
-            self._notes.append("The clocks went back, so the order of the rows decided the times of the repeated hour.")
+            self._notes.add("The clocks went back, so the order of the rows decided the times of the repeated hour.")
         return samples, times
 
     def _convert(self, samples: Samples, cells: Cells, defaults: list[Unit | None]) -> set[Unit]:
@@ -219,16 +256,18 @@ class _Reader:
                 elif unit.period_s is None and default is not None:
                     unit = unit._replace(period_s=default.period_s)
                 elif self._unit is not None:
-                    self._notes.append("trace.unit was not applied to values that have their own unit.")
+                    self._notes.add("trace.unit was not applied to values that have their own unit.")
                 samples.values[selected] *= multiple * self._bytes_of(unit, row) / (unit.period_s or 1)
                 used.add(unit)
         return used
 
     def _assume(self, unit: Unit | None) -> Unit:
         if unit is None:
-            self._notes.append("Values without a unit were read as bytes: for another unit, set trace.unit.")
-        elif self._unit is None and unit.factor != 1:
-            self._notes.append(f"The header's unit was read as {unit}: for another unit, set trace.unit.")
+            self._notes.warn("Values without a unit were read as bytes: for another unit, set trace.unit.")
+        elif self._unit is None and (unit.factor != 1 or unit.is_guess):
+            self._notes.add(
+                f"The header's unit was read as {unit}: for another unit, set trace.unit.", is_warning=unit.is_guess
+            )
         return unit or Unit(1, "bytes")
 
     def _bytes_of(self, unit: Unit, row: int) -> float:
@@ -236,7 +275,7 @@ class _Reader:
             return unit.factor
         if (size := self._options.record_bytes) is None:
             raise TraceError("the values count records: give their mean size with --set trace.record_bytes=BYTES.", row)
-        self._notes.append(f"Each record was counted as {size:,} bytes.")
+        self._notes.add(f"Each record was counted as {size:,} bytes.")
         return unit.factor * size
 
     def _to_rates(self, samples: Samples, evidence: _Kind, step_ms: int) -> None:
@@ -251,7 +290,7 @@ class _Reader:
                     "trace.values=rates."
                 )
             else:
-                self._notes.append("The rates keep rising: if they are running totals, set trace.values=counters.")
+                self._notes.add("The rates keep rising: if they are running totals, set trace.values=counters.")
         elif kind is None and has_counter_names:
             raise TraceError(
                 "its values are named as counters, but do not keep rising: add --set trace.values=counters or "
@@ -260,18 +299,16 @@ class _Reader:
         if kind == "counters":
             if periods - {None, 1}:
                 raise TraceError("counters have no period: set trace.unit to one such as B or records.")
-            grid.differentiate(samples, self._notes)
+            grid.differentiate(samples, self._options.values is None, self._notes)
         elif PER_INTERVAL in periods:
             if len(periods) > 1:
                 raise TraceError("it mixes rates with totals per interval: keep one kind.")
             samples.values *= 1000 / step_ms
         elif None in periods:
-            if kind is None and evidence.has_amount_heading and grid.is_erratic(samples, step_ms):
-                raise TraceError(
-                    "its times are irregular and its unit has no period, so the values may be totals or rates: set "
-                    "trace.unit to one such as B/interval or B/s."
-                )
-            self._notes.append("The values were read as rates per second: for totals, use a unit such as B/interval.")
+            self._notes.warn(
+                "The values were read as rates per second, because their unit has no period: set trace.unit to one "
+                "such as B/s, or to B/interval for totals."
+            )
         _check_plausible(samples.values.max(), int(samples.rows[samples.values.argmax()]))
 
 

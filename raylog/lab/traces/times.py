@@ -11,6 +11,7 @@ from zoneinfo import ZoneInfo
 import numpy as np
 from numpy.typing import NDArray
 
+from raylog.lab.traces.notes import Notes
 from raylog.lab.traces.trace import TraceError, TraceOptions, quoted
 
 _HEADING: Final = re.compile(
@@ -61,7 +62,7 @@ def looks_like_time(text: str) -> bool:
     return False
 
 
-def parse_times(rows: Mapping[str, int], heading: str, options: TraceOptions, notes: list[str]) -> Times:
+def parse_times(rows: Mapping[str, int], heading: str, options: TraceOptions, notes: Notes) -> Times:
     """Parse the keys of ``rows``, which gives the first row of each distinct time. Raises TraceError."""
     named = _HEADING.fullmatch(heading)
     remark = (named["remark"] or named["suffix"] or named["unit"] or "") if named else ""
@@ -79,10 +80,14 @@ def parse_times(rows: Mapping[str, int], heading: str, options: TraceOptions, no
     numbers = np.array([_number(text, row) for text, row in rows.items()])
     unit_s = _SECONDS.get(remark.lower()[:3])
     if unit_s is None and 30_000 < numbers.min() <= numbers.max() < min(70_000, numbers.min() + 366):
-        notes.append("The times were read as a spreadsheet's serial dates.")
+        notes.add("The times were read as a spreadsheet's serial dates.")
         return _localise([_SERIAL_EPOCH + timedelta(seconds=round(n * 86_400)) for n in numbers], rows, zone, notes)
     if numbers.min() < _UNIX_S_MIN:
-        notes.append(f"The times were read as the time since midnight UTC, in units of {unit_s or 1:g} s.")
+        remedy = "" if unit_s else " To state their unit, name the column 'seconds', 'minutes' or 'hours'."
+        notes.add(
+            f"The times were read as the time since midnight UTC, in units of {unit_s or 1:g} s.{remedy}",
+            is_warning=not unit_s,
+        )
         seconds = numbers * (unit_s or 1)
     else:
         seconds = numbers / 1000 ** int(np.log10(numbers.min() / _UNIX_S_MIN) / 3)
@@ -114,7 +119,7 @@ def _not_a_time(text: str, row: int) -> TraceError:
     )
 
 
-def _parse_all(rows: Mapping[str, int], order: str | None, notes: list[str]) -> tuple[str, list[datetime]]:
+def _parse_all(rows: Mapping[str, int], order: str | None, notes: Notes) -> tuple[str, list[datetime]]:
     """Parse dates in the given order of day and month, or else in the one that gives the shortest valid trace."""
     if order is not None:
         orders = [order]
@@ -136,15 +141,17 @@ def _parse_all(rows: Mapping[str, int], order: str | None, notes: list[str]) -> 
             readings[each] = times
     if not readings:
         raise _not_a_time(*max(failures, key=lambda failure: failure[1]))
-    best = min(readings, key=lambda each: np.ptp([time.toordinal() for time in readings[each]]))
+    days = {each: np.ptp([time.toordinal() for time in reading]) for each, reading in readings.items()}
+    best = min(days, key=days.__getitem__)
     times = readings.pop(best)
-    notes += [
-        f"The dates were read as {best}, from {times[0]:%Y-%m-%d}: if that is wrong, set trace.dates={other}."
-        for other, reading in readings.items()
-        if reading != times
-    ]
+    for other, reading in readings.items():
+        if reading != times:
+            notes.add(
+                f"The dates were read as {best}, from {times[0]:%Y-%m-%d}: if that is wrong, set trace.dates={other}.",
+                is_warning=bool(days[other] != days[best]),
+            )
     if times[0].date() == _EPOCH.date():
-        notes.append("The times have no dates, and were read as times of one day.")
+        notes.add("The times have no dates, and were read as times of one day.")
     return best, times
 
 
@@ -195,9 +202,9 @@ def _zone_of(name: str) -> tzinfo | None:
         return None
 
 
-def _localise(times: list[datetime], rows: Mapping[str, int], zone: tzinfo | None, notes: list[str]) -> Times:
+def _localise(times: list[datetime], rows: Mapping[str, int], zone: tzinfo | None, notes: Notes) -> Times:
     if zone is None and any(time.tzinfo is None for time in times):
-        notes.append("Times without a zone were read as UTC: for local times, set trace.time_zone.")
+        notes.add("Times without a zone were read as UTC: for local times, set trace.time_zone.")
     earlier, later = (
         np.array(
             [round(time.replace(tzinfo=time.tzinfo or zone or UTC, fold=fold).timestamp() * 1000) for time in times]

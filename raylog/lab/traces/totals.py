@@ -8,6 +8,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from raylog.lab.traces.layout import bare_name, labels_in
+from raylog.lab.traces.notes import Notes
 from raylog.lab.traces.trace import quoted
 
 _TOTAL: Final = re.compile(r"(grand )?total|sum|all topics", re.IGNORECASE)
@@ -25,7 +26,7 @@ _FITTED_SERIES_MAX: Final = 100
 Rates: TypeAlias = NDArray[np.float64]
 
 
-def totals_in(names: Sequence[str], rates: Rates, is_literal: bool, how: str | None, notes: list[str]) -> set[int]:
+def totals_in(names: Sequence[str], rates: Rates, is_literal: bool, how: str | None, notes: Notes) -> set[int]:
     """Return the columns of ``rates`` to leave out.
 
     ``is_literal`` says that the names come from a column of topics, and ``how`` is ``trace.totals``.
@@ -51,13 +52,16 @@ def totals_in(names: Sequence[str], rates: Rates, is_literal: bool, how: str | N
         if how == "ignore" or (not is_topic and _vary_independently(parts)):
             totals.add(at)
         else:
-            notes.append(
+            notes.warn(
                 f"{quoted(names[at])} equals the sum of other series, but was read as a topic: if it is their total, "
                 "set trace.totals=ignore."
             )
     if totals:
         shown = quoted(*sorted({names[at] for at in totals}))
-        notes.append(f"These series were ignored as totals of the others: {shown}. Otherwise set trace.totals=keep.")
+        notes.add(
+            f"These series were ignored as totals of the others: {shown}. Otherwise set trace.totals=keep.",
+            is_warning=how is None,
+        )
     return totals
 
 

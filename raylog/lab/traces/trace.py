@@ -82,6 +82,8 @@ class Trace:
     """The mean size of a record, if it is known."""
     notes: tuple[str, ...] = ()
     """Sentences on what the reader has assumed or repaired."""
+    warnings: tuple[str, ...] = ()
+    """Those of the notes that report a guess on which the total depends."""
     zone: tzinfo = UTC
     """The zone in which the file gives its times."""
 

@@ -37,6 +37,8 @@ class Unit(NamedTuple):
     measure: str | None = None
     """``bytes``, ``records``, or None for a bare number."""
     period_s: int | None = None
+    is_guess: bool = False
+    """Whether the spelling fits both bits and bytes, as in the heading ``mb_per_s``."""
 
     def __str__(self) -> str:
         amount = self.measure if self.factor == 1 else f"units of {self.factor:,.15g} {self.measure}"
@@ -63,7 +65,8 @@ def unit_in(heading: str) -> Unit | None:
         return None
     found = matches[-1]
     # Identifiers are often all lower case, so mb_per_s means megabytes.
-    return _unit(found, is_bits=found["base"] == "b" and (not found[0].islower() or found[0].endswith("bps")))
+    unit = _unit(found, is_bits=found["base"] == "b" and (not found[0].islower() or found[0].endswith("bps")))
+    return unit._replace(is_guess=found["base"] == "b" and found[0].islower())
 
 
 def without_unit(heading: str) -> str:

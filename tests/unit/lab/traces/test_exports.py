@@ -149,11 +149,31 @@ def test_totals_at_irregular_times_keep_their_bytes(read, gaps, resolution_ms, c
     assert trace.rates.sum() * trace.step_s == pytest.approx(1000 * count)
 
 
-def test_a_request_log_needs_its_unit(read):
+@pytest.mark.parametrize("heading", ["bytes", "rate"])
+def test_values_at_uneven_times_are_rates_by_default_with_a_warning(read, heading):
     times = np.random.default_rng(2).choice(600_000, 200, replace=False)
-    with pytest.raises(InvalidError, match="B/interval"):
-        read([["time", "bytes"], *([START_MS + ms, 1000] for ms in times)])
-    assert means(read([["time", "rate"], *([START_MS + ms, 1000] for ms in times)])) == {"traffic": 1000}
+    trace = read([["time", heading], *([START_MS + ms, 1000] for ms in times)])
+    assert means(trace) == {"traffic": 1000}
+    assert any("B/interval" in warning for warning in trace.warnings)
+
+
+@pytest.mark.parametrize("gaps", [None, "interpolate"])
+@pytest.mark.parametrize(
+    "delays_s", [{}, {0: 1}, {3: 1}, {3: 10}, {20: 1}, dict(enumerate(np.random.default_rng(3).integers(15, size=30)))]
+)
+def test_an_outage_among_periodic_totals_is_filled_although_rows_are_late(read, gaps, delays_s):
+    rows = [[at(n + delays_s.get(n, 0) / 60), 6000] for n in [*range(10), *range(20, 30)]]
+    trace = read([["time", "bytes"], *rows], unit="B/interval", gaps=gaps)
+    assert trace.rates[:, 0] == pytest.approx(100, rel=0.02)
+    assert trace.seconds == pytest.approx(1800, rel=0.02)
+
+
+@pytest.mark.parametrize(("outage", "gaps"), [(10, "zero"), (180, None)])
+def test_late_totals_keep_their_bytes_if_their_outage_is_not_to_be_filled(read, outage, gaps):
+    rows = [[at(n + (n == 3) / 60), 6000] for n in [*range(10), *range(10 + outage, 20 + outage)]]
+    trace = read([["time", "bytes"], *rows], unit="B/interval", gaps=gaps)
+    assert trace.rates.sum() * trace.step_s == pytest.approx(20 * 6000)
+    assert bool(trace.warnings) == (gaps is None)
 
 
 QUARTER = [["time", "bytes_per_s"], *([at(60 * hour, "%d/%m/%Y %H:%M"), 1 + hour % 100] for hour in range(24 * 40))]

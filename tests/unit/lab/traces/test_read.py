@@ -270,4 +270,5 @@ def test_the_command_and_the_report_state_assumptions(tmp_path, capfd):
     printed = capfd.readouterr().err
     assert printed.startswith("The trace covers 20 s, in steps of 10 s.\nIt has 1 topic: a (1,500 B/s).\n")
     assert printed.index("its peak 2,000 B/s") < printed.index("were read as bytes") < printed.index("Simulating")
-    assert report.read_text().index("The trace covers 20 s") < report.read_text().index("were read as bytes")
+    listed = report.read_text().partition("Notes on the input")[2]
+    assert listed.index("The trace covers 20 s") < listed.index("were read as bytes")

@@ -1,0 +1,188 @@
+"""A guess on which a trace's total depends is a warning, until an option settles it."""
+
+import json
+import re
+
+import numpy as np
+import pytest
+
+from raylog.cli.main import run
+from raylog.lab import simulate, sweep
+from raylog.lab.simulation.result import Result
+from raylog.lab.sweeps import api
+from raylog.lab.traces.read import read_trace
+from raylog.lab.traces.trace import TraceOptions
+
+A, B = np.random.default_rng(1).uniform(10, 90, (2, 30)).round()
+BYTES_S = {"unit": "B/s"}
+
+
+def table(headings, *rows, seconds=range(0, 1800, 60)):
+    """Return a file that has each of ``rows`` at each time. ``{a}`` and ``{b}`` vary, and ``{sum}`` is their sum."""
+    lines = [
+        f"{1_795_698_000 + at_s}," + row.format(a=int(a), b=int(b), sum=int(a + b), count=6000 + 10 * at_s)
+        for at_s, a, b in zip(seconds, A, B, strict=False)
+        for row in rows
+    ]
+    return "\n".join([f"time,{headings}", *lines, ""])
+
+
+def cloudwatch(metric):
+    head = f"Id,m\nStatusCode,Complete\nMessages,\nFull label,us-east-1:AWS/Kafka Topic:a {metric} 60\nLabel,a\n"
+    return head + "2026/11/26 06:00:00,30\n2026/11/26 06:01:00,30\n"
+
+
+@pytest.fixture
+def read(tmp_path):
+    def read(text, **options):
+        (tmp_path / "trace.csv").write_text(text)
+        return read_trace(tmp_path / "trace.csv", TraceOptions(**options))
+
+    return read
+
+
+IN_AND_OUT = table("Total Incoming Byte Rate,Total Outgoing Byte Rate", "30 MB/s,60 MB/s")
+REPLICAS = table("topic,partition,broker,bytes_per_s", *(f"orders,0,{broker},{{a}}" for broker in (1, 2, 3)))
+SPLIT = table("orders,orders-eu,orders-us", "{sum} B/s,{a} B/s,{b} B/s")
+STAGGERED = (
+    table("topic,host,bytes_per_s", "a,x,1") + table("", "a,y,2", seconds=range(30, 1800, 60)).partition("\n")[2]
+)
+UNEVEN_S = [0, 1, 7, 9, 30, 31, 200, 204]
+
+GUESSES = {
+    "no unit": (table("a", "{a}"), "read as bytes", BYTES_S),
+    "no period": (table("Traffic (in bits)", "{a}", seconds=range(0, 36_000, 3600)), "no period", {"unit": "bit/h"}),
+    "no period in the cells": (table("a", "{a} MB"), "no period", {"unit": "MB/interval"}),
+    "bits or bytes": (table("mb_per_s", "{a}"), "header's unit", {"unit": "MB/s"}),
+    "outgoing": (IN_AND_OUT, "consumed.*'Total Outgoing Byte Rate'", {"column": "Total Incoming Byte Rate"}),
+    "sent": (
+        table("received_bytes,sent_bytes", "3,6"),
+        "consumed.*'sent_bytes'",
+        {"column": "received_bytes", **BYTES_S},
+    ),
+    "only consumed": (table("topic,BytesOutPerSec", "a,6"), "consumed", {"column": "BytesOutPerSec"}),
+    "consumed metric": (cloudwatch("BytesOutPerSec Average"), "consumed", {"column": "BytesOutPerSec"}),
+    "maximum": (cloudwatch("BytesInPerSec Maximum"), "'Maximum' was read as the mean", {"column": "Maximum"}),
+    "two measures": (table("topic,bytes,bytes_per_s", "a,1,2"), "rather than 'bytes'", {"column": "bytes_per_s"}),
+    "total": (SPLIT, "ignored as totals.*'orders'", {"totals": "ignore"}),
+    "no total": (table("a,b,c", "5 B/s,3 B/s,2 B/s"), "'a' equals the sum", {"totals": "keep"}),
+    "replicas": (REPLICAS, "equal values", {"duplicates": "mean"}),
+    "brokers": (table("topic,broker,bytes_per_s", "a,1,{a}", "a,2,{b}"), "added up", {"duplicates": "sum"}),
+    "staggered hosts": (STAGGERED, "differ in 'host'", {"duplicates": "mean"}),
+    "copies": (table("bytes_per_s", "{a}", "{a}"), "counted once", {"duplicates": "sum"}),
+    "no seconds": (
+        "time,B/s\n" + "".join(f"11/26/2026 13:0{n // 2},{9 - n}\n" for n in range(4)),
+        "averaged",
+        {"duplicates": "mean"},
+    ),
+    "requests": (
+        table("B/interval", "{a}", "{b}", seconds=UNEVEN_S[:5]),
+        "same time",
+        {"duplicates": "sum", "gaps": "zero"},
+    ),
+    "pause": (table("B/interval", "{a}", seconds=UNEVEN_S), "Pauses of up to 169 s", {"gaps": "zero"}),
+    "gap": (table("B/s", "{a}", seconds=[0, 60, 120, 300]), "interpolated", {"gaps": "interpolate"}),
+    "counters": (table("bytes_total", "{count}"), "as counters", {"values": "counters"}),
+    "decimal": (table("B/s", "1.500"), "as in English", {"decimal": "point"}),
+    "dates": ("time,B/s\n01/02/2026 23:00,2\n02/02/2026 00:00,1", "day-first", {"dates": "day-first"}),
+}
+
+
+@pytest.mark.parametrize(("text", "warning", "options"), GUESSES.values(), ids=GUESSES)
+def test_a_guess_is_a_warning_until_an_option_settles_it(read, text, warning, options):
+    trace = read(text)
+    assert any(re.search(warning, one) for one in trace.warnings)
+    assert {*trace.warnings} <= {*trace.notes}
+    assert read(text, **options).warnings == ()
+
+
+@pytest.mark.parametrize(
+    ("text", "guessed", "options", "correct"),
+    [
+        (SPLIT, (A + B).mean(), {"totals": "keep"}, 2 * (A + B).mean()),
+        (REPLICAS, 3 * A.mean(), {"duplicates": "mean"}, A.mean()),
+        (IN_AND_OUT, 90e6, {"column": "Total Incoming Byte Rate"}, 30e6),
+    ],
+    ids=["split topic", "replicas", "consumed"],
+)
+def test_the_option_that_a_warning_names_corrects_the_total(read, text, guessed, options, correct):
+    trace = read(text)
+    assert trace.rates.sum(axis=1).mean() == pytest.approx(guessed)
+    assert f"trace.{next(iter(options))}" in trace.warnings[0]
+    assert read(text, **options).rates.sum(axis=1).mean() == pytest.approx(correct)
+
+
+@pytest.mark.parametrize(
+    ("text", "warning"),
+    [
+        (table("in,out", "1,2"), "consumed.*'out'"),
+        (table("series,value", "Bytes received,1", "Bytes sent,2"), "consumed.*'Bytes sent'"),
+        (table("query,group,value", "sum:kafka.net.bytes_out.rate,topic:a,1"), "consumed"),
+        (table('kafka_bytesout_rate{topic="a"}', "1"), "consumed"),
+        ("time,B/s\n0,2\n60,1", "name the column 'seconds'"),
+    ],
+    ids=["bare headings", "series", "query", "metric", "unit of times"],
+)
+def test_guesses_that_only_another_file_settles(read, text, warning):
+    [found] = read(text, **BYTES_S).warnings
+    assert re.search(warning, found)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        table("emails-sent (MB/s),checkout (MB/s),orders-out (MB/s)", "{a},{b},1"),
+        table("emails-sent,page-reads", "{a} B/s,{b} B/s"),
+        table("topic,bytes_per_s", "bytes-out,{a}"),
+        table('BytesInPerSec{topic="bytes-out"}', "{a}"),
+        table("topic,records_per_s,bytes_per_s,lag", "a,1,{a},0"),
+        table("topic,host,B/interval", "a,x,1") + table("", "a,y,2", seconds=range(30, 1800, 60)).partition("\n")[2],
+        table("MB/s", "{count}"),
+        cloudwatch("BytesInPerSec Average"),
+        "time,B/s\n01/02/2026 06:00,2\n01/02/2026 07:00,1",
+        "minutes,B/s\n0,2\n1,1",
+    ],
+    ids=range(10),
+)
+def test_what_a_file_states_or_what_leaves_the_total_alone_is_no_warning(read, text):
+    assert read(text).warnings == ()
+
+
+@pytest.fixture
+def trace(tmp_path):
+    (tmp_path / "dashboard.csv").write_text("seconds,Incoming B/s,Outgoing B/s\n0,30,60\n10,30,60")
+    return tmp_path / "dashboard.csv"
+
+
+WARNING = "What looks like consumed traffic"
+
+
+@pytest.mark.long
+def test_simulate_warns_its_caller(trace):
+    with pytest.warns(UserWarning, match=WARNING) as caught:
+        result = simulate(trace=trace)
+    assert [(one.filename, str(one.message)) for one in caught] == [(__file__, *result.trace_warnings)]
+    earlier = json.loads(json.dumps(result.to_json()))
+    assert Result.from_json(earlier).trace_warnings == result.trace_warnings
+    del earlier["trace_warnings"]
+    assert Result.from_json(earlier).trace_warnings == []
+
+
+@pytest.mark.long
+def test_the_command_warns_on_standard_error_and_atop_the_report(trace, tmp_path, capfd):
+    assert run(["lab", "simulate", f"--trace={trace}", f"--report={tmp_path / 'report.html'}", "--json"]) == 0
+    printed, page = capfd.readouterr(), (tmp_path / "report.html").read_text()
+    assert printed.err.count(WARNING) == 1 and f"\nWarning: {WARNING}" in printed.err
+    assert json.loads(printed.out)["trace_warnings"][0].startswith(WARNING)
+    assert page.index(WARNING) < page.index("<svg")
+
+
+@pytest.mark.long
+def test_a_sweep_warns_once(trace, monkeypatch):
+    monkeypatch.setattr(api, "run_tasks", lambda calls, *_: ((at, call(), "") for at, call in enumerate(calls)))
+    lines = []
+    with pytest.warns(UserWarning, match=WARNING) as caught:
+        result = sweep(trace=trace, seeds=2, progress=lines.append)
+    assert len(caught) == 1
+    assert "\n".join(lines).count(f"Warning: {WARNING}") == str(result).count(f"Warning: {WARNING}") == 1
+    assert result.to_html().index(WARNING) < result.to_html().index("<svg")
