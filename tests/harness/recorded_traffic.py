@@ -111,7 +111,7 @@ def check_recording(bootstrap, path, outage):
     assert rates["mixed", 0] == pytest.approx([1, 2, 0, 0, 0, 0], rel=0.02)
     assert rates["late", 0] == pytest.approx([0, 0, 1, 1, 1, 1], rel=0.02)
     assert rates["plain", 1] == [0] * 6
-    with pytest.warns(UserWarning, match="Gaps"):
+    with pytest.warns(UserWarning, match="trace.gaps"):
         result = raylog.lab.simulate(None, trace=path)
     assert result.seconds == 360 and any("Gaps" in note for note in result.notes)
     assert fmean(result.series["demand_bytes_s"]) == pytest.approx(trace.rates.sum(axis=1).mean(), rel=0.05)

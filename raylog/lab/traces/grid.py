@@ -251,8 +251,11 @@ def on_grid(
             is_warning=gaps is None,
         )
     if partial:
+        remedy = "" if gaps else " If they had traffic then, select a period that they cover. Otherwise set trace.gaps."
         notes.add(
-            f"These series cover only part of the trace, and are zero for the rest: {quoted(*dict.fromkeys(partial))}."
+            "These series cover only part of the trace, and are zero for the rest: "
+            f"{quoted(*dict.fromkeys(partial))}.{remedy}",
+            is_warning=gaps is None,
         )
     return rates
 

@@ -141,14 +141,14 @@ def _parse_all(rows: Mapping[str, int], order: str | None, notes: Notes) -> tupl
             readings[each] = times
     if not readings:
         raise _not_a_time(*max(failures, key=lambda failure: failure[1]))
-    days = {each: np.ptp([time.toordinal() for time in reading]) for each, reading in readings.items()}
+    days = {each: int(np.ptp([time.toordinal() for time in reading])) for each, reading in readings.items()}
     best = min(days, key=days.__getitem__)
     times = readings.pop(best)
     for other, reading in readings.items():
         if reading != times:
             notes.add(
                 f"The dates were read as {best}, from {times[0]:%Y-%m-%d}: if that is wrong, set trace.dates={other}.",
-                is_warning=bool(days[other] != days[best]),
+                is_warning=days[other] != days[best],
             )
     if times[0].date() == _EPOCH.date():
         notes.add("The times have no dates, and were read as times of one day.")

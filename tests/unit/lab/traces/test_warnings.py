@@ -82,6 +82,7 @@ GUESSES = {
     ),
     "pause": (table("B/interval", "{a}", seconds=UNEVEN_S), "Pauses of up to 169 s", {"gaps": "zero"}),
     "gap": (table("B/s", "{a}", seconds=[0, 60, 120, 300]), "interpolated", {"gaps": "interpolate"}),
+    "late start": ("seconds,a (B/s),b (B/s)\n0,2,\n60,1,5\n120,1,4", "zero for the rest: 'b ", {"gaps": "zero"}),
     "counters": (table("bytes_total", "{count}"), "as counters", {"values": "counters"}),
     "decimal": (table("B/s", "1.500"), "as in English", {"decimal": "point"}),
     "dates": ("time,B/s\n01/02/2026 23:00,2\n02/02/2026 00:00,1", "day-first", {"dates": "day-first"}),
