@@ -12,7 +12,7 @@ import typer
 
 from raylog.cli.options import on_cluster, seconds_option
 from raylog.cli.output import bytes_progress, note, print_json
-from raylog.cli.records.produce_input import InputFormat, Line, LineError
+from raylog.cli.records.produce_input import InputFormat, Line, LineError, too_large
 from raylog.client.cluster import Cluster, check_partition, no_topic, pairs_of
 from raylog.client.controller import explain_refusal
 from raylog.doctor.findings import count
@@ -30,6 +30,8 @@ ProduceTimeout = Annotated[
 ]
 _CONNECT_S = 10.0
 """The cluster is considered unavailable if it does not respond within this time."""
+_MESSAGE_BYTES_DEFAULT, _MESSAGE_BYTES_MAX = 10**6, 10**9
+"""librdkafka's default and upper bound for ``message.max.bytes``."""
 _QUEUE_FULL_POLL_S = 0.1
 _PROGRESS_EVERY_BYTES = 1 << 20
 
@@ -103,7 +105,7 @@ def produce(
     Keys are assigned to partitions by librdkafka's CRC32 hash. Java clients and raylog.data use murmur2, so they may
     write the same key to a different partition. To match them, pass '-X partitioner=murmur2_random'.
     """
-    input_format = InputFormat(key, key_separator, whole=whole)
+    input_format = InputFormat(key, key_separator, whole=whole, record_bytes_max=_record_bytes_max(cluster))
     # Each header is parsed separately, because a record may have several with the same name.
     headers = [pair for text in header or () for pair in pairs_of([text], "--header").items()]
     options: dict[str, Any] = {"headers": headers} if headers else {}
@@ -192,9 +194,7 @@ class ProduceSession:
                 self._producer.poll(_QUEUE_FULL_POLL_S)
             except self._client_error as error:
                 if error.args[0].code() == error.args[0].MSG_SIZE_TOO_LARGE:
-                    raise LineError(
-                        line.number, "is too large for a record", "shorten it, or set -X message.max.bytes=BYTES"
-                    ) from error
+                    raise too_large(line.number) from error
                 self._failure = self._failure or error.args[0]
                 self._raise_failure()
         self.blank += not value or value.isspace()
@@ -235,6 +235,14 @@ class ProduceSession:
             sentence = self._cluster.translate_error(self._failure, f"Topic '{self._topic}'")
             note(f"raylog: {self.acknowledged:,} records were acknowledged before the failure.")
             raise explain_refusal(self._cluster, sentence)
+
+
+def _record_bytes_max(cluster: Cluster) -> int:
+    """Return a size above which the producer is certain to reject a record."""
+    try:
+        return int(cluster.properties.get("message.max.bytes", _MESSAGE_BYTES_DEFAULT))
+    except ValueError:  # librdkafka also reads other notations, such as hexadecimal
+        return _MESSAGE_BYTES_MAX
 
 
 def _opened(file: Path | None) -> AbstractContextManager[BinaryIO]:

@@ -1,11 +1,18 @@
 """Splits the input of ``raylog produce`` into records."""
 
+import tempfile
 from collections.abc import Iterator
-from typing import BinaryIO, NamedTuple
+from functools import partial
+from io import TextIOWrapper
+from typing import BinaryIO, Final, NamedTuple
 
 from raylog.doctor.findings import count
 from raylog.model.errors import InvalidError
 from raylog.model.text.text_files import without_mark
+
+_FRAMING_BYTES: Final = 8
+"""More than a line's byte-order mark and terminator, which are not part of its record."""
+_RAISE_LIMIT: Final = "set -X message.max.bytes=BYTES"
 
 
 class Line(NamedTuple):
@@ -36,10 +43,17 @@ class LineError(Exception):
         )
 
 
+def too_large(number: int) -> LineError:
+    return LineError(number, "is too large for a record", f"shorten it, or {_RAISE_LIMIT}")
+
+
 class InputFormat:
-    def __init__(self, key: str | None, separator: str | None, *, whole: bool) -> None:
+    def __init__(self, key: str | None, separator: str | None, *, whole: bool, record_bytes_max: int) -> None:
         """Define how input becomes records, from the options ``--key``, ``--key-separator`` and ``--whole``. Raises
-        InvalidError if they contradict each other, or if the separator is invalid."""
+        InvalidError if they contradict each other, or if the separator is invalid.
+
+        Reading stops shortly after ``record_bytes_max`` bytes of one record, so that no input can fill the memory.
+        """
         if key is not None and separator is not None:
             raise InvalidError("--key and --key-separator are mutually exclusive: choose one.")
         if separator == "":
@@ -50,6 +64,7 @@ class InputFormat:
         self._separator = separator
         self._separator_bytes = None if separator is None else _unescaped(separator)
         self._whole = whole
+        self._read_bytes_max = record_bytes_max + len(self._separator_bytes or b"") + _FRAMING_BYTES
 
     def validate(self, file: BinaryIO) -> None:
         """If a key separator is set, check that every non-blank line of the file contains it, and then rewind the file.
@@ -65,13 +80,15 @@ class InputFormat:
         file.seek(start)
 
     def records(self, source: BinaryIO) -> Iterator[Line]:
-        """Yield the input's records. Raises LineError for a line without the key separator, and InvalidError for an
-        unsupported encoding."""
+        """Yield the input's records. Raises LineError for a line that is too large or lacks the key separator, and
+        InvalidError for other invalid input."""
         if self._whole:
-            content = source.read()
+            content = source.read(self._read_bytes_max)
+            if len(content) == self._read_bytes_max:
+                raise InvalidError(f"The input is too large for a record: leave --whole out, or {_RAISE_LIMIT}.")
             yield Line(1, self._key, content, len(content))
             return
-        for number, (text, size_bytes) in enumerate(_lines(source), start=1):
+        for number, (text, size_bytes) in enumerate(_lines(source, self._read_bytes_max), start=1):
             if self._separator_bytes is None:
                 yield Line(number, self._key, text, size_bytes)
                 continue
@@ -84,17 +101,52 @@ class InputFormat:
                 )
 
 
-def _lines(source: BinaryIO) -> Iterator[tuple[bytes, int]]:
-    """Yield each line without its terminator, and its size including the terminator.
+def _lines(source: BinaryIO, bytes_max: int) -> Iterator[tuple[bytes, int]]:
+    """Yield each line without its terminator, and its size including the terminator. Raises LineError for a line that
+    reaches ``bytes_max``.
 
     Lines end in LF or CRLF, or in CR if the input has no LF at all.
     """
-    first = without_mark(source.readline(), "The input")
-    if not first.endswith(b"\n"):
+    beginning = source.readline(bytes_max)
+    first = without_mark(beginning, "The input")
+    if first.endswith(b"\n"):
+        yield _without_end(first), len(first)
+        for number, line in enumerate(iter(partial(source.readline, bytes_max), b""), start=2):
+            if len(line) == bytes_max:
+                raise too_large(number)
+            yield _without_end(line), len(line)
+    elif len(beginning) < bytes_max:
         yield from ((text, len(text) + 1) for text in first.splitlines())
-        return
-    yield _without_end(first), len(first)
-    yield from ((_without_end(line), len(line)) for line in source)
+    else:
+        yield from _long_input_with_cr(first, source, bytes_max)
+
+
+def _long_input_with_cr(chunk: bytes, source: BinaryIO, bytes_max: int) -> Iterator[tuple[bytes, int]]:
+    """Split an input at CR, given a first ``chunk`` without LF.
+
+    A later LF would make all of it one oversized line, of which no part may be produced. The input therefore waits in a
+    temporary file until its end has been read.
+    """
+    ended_lines = 0
+    try:
+        with tempfile.TemporaryFile() as copy:
+            while chunk:
+                following = source.read(bytes_max)
+                if b"\n" in chunk or b"\n" in following:
+                    raise too_large(1)
+                if following and b"\r" not in chunk:
+                    raise too_large(ended_lines + 1)
+                ended_lines += chunk.count(b"\r")
+                copy.write(chunk)
+                chunk = following
+            copy.seek(0)
+            with TextIOWrapper(copy, encoding="latin-1", newline="\r") as lines:
+                yield from ((line.removesuffix("\r").encode("latin-1"), len(line)) for line in lines)
+    except OSError as error:
+        raise InvalidError(
+            f"The input has no line feeds, and cannot be copied to a temporary file ({error.strerror}): convert its "
+            "line endings to LF."
+        ) from error
 
 
 def _without_end(line: bytes) -> bytes:
