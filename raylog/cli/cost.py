@@ -1,7 +1,6 @@
 """``raylog cost estimate`` compares a workload's monthly cost on Raylog and other systems."""
 
 import math
-import re
 from contextlib import suppress
 from dataclasses import asdict, replace
 from typing import TYPE_CHECKING, Annotated, Any, Final
@@ -14,6 +13,7 @@ from raylog.cli.output import note, print_json, print_table, say
 from raylog.costs.bill import Bill, Load, causes_as_json
 from raylog.costs.prices import SHIPPED, Arch, PriceFile, Region, load
 from raylog.model.errors import InvalidError
+from raylog.model.text.quantities import has_unit, parse_rate_bytes_s, parse_size_bytes
 from raylog.model.wal_kinds import EXAMPLE_WAL_URLS, WAL_KINDS
 
 if TYPE_CHECKING:
@@ -27,11 +27,27 @@ _AUTO_COMMIT_S: Final = 5
 """The clients' default ``auto.commit.interval.ms``."""
 
 
+def _compression(text: str | float) -> float:
+    """Parse the compressed size as a fraction, which may be written as a ratio such as 4:1."""
+    before, is_ratio, after = str(text).partition(":")
+    try:
+        return float(after) / float(before) if is_ratio else float(before)
+    except (ValueError, ZeroDivisionError):
+        raise typer.BadParameter(f"'{text}' is not a fraction or a ratio: write it as 0.25 or 4:1.") from None
+
+
+def _arch(text: str) -> Arch:
+    try:
+        return Arch(text)
+    except ValueError:
+        raise typer.BadParameter(f"'{text}' is not a CPU architecture: write x86 or arm.") from None
+
+
 @cost.command()
 def estimate(
     write: Annotated[
         str,
-        typer.Option(metavar="SIZE/s", help="Peak produce throughput after compression, such as 300MiB/s."),
+        typer.Option(metavar="SIZE/s", help="Peak produce throughput after compression, such as 300MiB/s or 5TB/day."),
     ],
     average: Annotated[
         str | None,
@@ -50,7 +66,7 @@ def estimate(
         ),
     ] = 2,
     retention: Annotated[
-        str, typer.Option(metavar="TIME", help="How long records are kept, such as 72h or 7d.")
+        str, typer.Option(metavar="TIME", help="How long records are kept, such as 72h, 7d or 6months.")
     ] = "72h",
     zones: Annotated[
         int,
@@ -59,8 +75,9 @@ def estimate(
     compression: Annotated[
         float,
         typer.Option(
+            parser=_compression,
             metavar="SHARE",
-            help="The records' compressed size as a fraction of their uncompressed size: 0.25 means 4:1 compression. "
+            help="The records' compressed size as a fraction of their uncompressed size, or a ratio: 0.25 or 4:1. "
             "It affects only the fees of vendors that bill uncompressed bytes.",
         ),
     ] = 0.2,
@@ -148,6 +165,7 @@ def estimate(
     arch: Annotated[
         Arch | None,
         typer.Option(
+            parser=_arch,
             metavar="NAME",
             help="Price every system on machines of this CPU architecture: x86 or arm.",
             show_default="both",
@@ -217,7 +235,7 @@ def estimate(
         keep_deleted_s=0.0 if keep_deleted in (None, "0") else seconds_of(keep_deleted, "--keep-deleted"),
         processes=Processes(gateways=gateways, leaders=leaders),
         cold=_cold_rule(cold_after, cold_reads, asked),
-        file_system=file_system,
+        file_system=file_system and place.file_system(file_system).key,
         relay=relay,
         consumers=consumers,
         commits_hz=_commits_hz(commits, consumers),
@@ -370,31 +388,22 @@ def _dollars(amount: float | None) -> str:
     return "not known" if amount is None else f"{amount:,.0f}"
 
 
-def _size_or_zero(text: str) -> int:
-    from raylog.storage.wals.wal_class import parse_size
-
-    try:
-        return parse_size(text)
-    except ValueError:
-        return 0
-
-
 def _batch_bytes(text: str) -> int:
-    if size_bytes := _size_or_zero(text):
+    if size_bytes := parse_size_bytes(text):
         if text.isdigit() and size_bytes < 1024:
             note(f"--batch {text} has no unit, so it is read as bytes. For KiB, write {text}KiB.")
         return size_bytes
-    raise InvalidError(f"'{text}' is not a size for --batch: write it as 16KiB, with B, KiB or MiB.")
+    raise InvalidError(f"'{text}' is not a size for --batch: write it as 16KiB, with B, kB, KiB, MB or MiB.")
 
 
 def _rate(text: str, option: str) -> float:
     """Parse a throughput and return it in MiB per second."""
-    found = re.fullmatch(r"(\d+(?:\.\d+)?)\s*([KMGT]iB|B)?(?:/s)?", text)
-    bytes_s = float(found[1]) * _size_or_zero(f"1{found[2] or ''}") if found else 0.0
-    if not found or not 1 <= bytes_s < math.inf:
-        raise InvalidError(f"'{text}' is not a rate for {option}: write it as 300MiB/s, with KiB, MiB, GiB or TiB.")
-    if not found[2]:
-        note(f"{option} {text} has no unit, so it is read as bytes per second. For MiB, write {found[1]}MiB/s.")
+    if (bytes_s := parse_rate_bytes_s(text) or 0) < 1:
+        raise InvalidError(f"'{text}' is not a rate for {option}: write it as 300MiB/s, 100MB/s, 1Gbit/s or 5TB/day.")
+    if not has_unit(text):
+        example = text.replace("/", "MiB/") if "/" in text else f"{text}MiB/s"
+        unit = "bytes per second" if example.endswith("/s") else "bytes"
+        note(f"{option} {text} has no unit, so it is read as {unit}. For MiB, write {example}.")
     return bytes_s / (1 << 20)
 
 

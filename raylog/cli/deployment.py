@@ -11,7 +11,7 @@ from rich.console import Console
 from raylog.actors.startup.deployment import NO_CONTROLLER
 from raylog.cli.cluster_options import RayAddress, cluster_config, joined, with_admin, with_settings
 from raylog.cli.interrupts import InterruptedStartError, Interrupts
-from raylog.cli.options import Json, Yes, confirm, on_cluster
+from raylog.cli.options import Json, Yes, confirm, on_cluster, seconds_option
 from raylog.cli.output import note, note_until_done, print_json, print_table
 from raylog.cli.serve import announce
 from raylog.client.cluster import Cluster
@@ -105,9 +105,7 @@ def drain(
     ] = False,
     timeout: Annotated[
         float,
-        typer.Option(
-            min=0.1,
-            metavar="SECONDS",
+        seconds_option(
             help="How many seconds to wait for the node to be drained. After that, the command fails, but the drain "
             "continues in the background.",
         ),

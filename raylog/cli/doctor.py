@@ -55,10 +55,8 @@ def doctor(
     ] = None,
     seconds: Annotated[
         float,
-        typer.Option(
-            min=0.1,
-            max=3600,
-            metavar="SECONDS",
+        seconds_option(
+            most_s=3600,
             help="How many seconds to observe the cluster for. Rates and error counts cover this period.",
         ),
     ] = 6,

@@ -25,6 +25,7 @@ from raylog.cli.doctor import doctor
 from raylog.cli.experiments.lab import lab
 from raylog.cli.groups import groups
 from raylog.cli.help_layout import RootGroup
+from raylog.cli.kafka_flags import flag_hint
 from raylog.cli.output import note
 from raylog.cli.records.consume import consume
 from raylog.cli.records.produce import produce
@@ -105,7 +106,7 @@ def run(arguments: Sequence[str]) -> int:
     try:
         code = app(list(arguments), prog_name="raylog", standalone_mode=False)
     except _USAGE_ERROR as error:
-        return _usage(error)
+        return _usage(error, arguments)
     except typer.Abort:
         note("Nothing was changed.")
         return EXIT_FAILED
@@ -117,13 +118,16 @@ def run(arguments: Sequence[str]) -> int:
     return code if isinstance(code, int) else 0
 
 
-def _usage(error: Exception) -> int:
+def _usage(error: Exception, arguments: Sequence[str]) -> int:
     """Print a usage error with a pointer to the command's help, and return the exit code."""
     context = getattr(error, "ctx", None)
     message = str(error.format_message()) if hasattr(error, "format_message") else str(error)
     if type(error).__name__ == "NoArgsIsHelpError":
         return EXIT_USAGE  # Typer has already printed the help.
     path = context.command_path if context is not None else "raylog"
+    if context is not None and type(error).__name__ == "NoSuchOption":
+        command, is_group = path.partition(" ")[2], hasattr(context.command, "commands")
+        message = flag_hint(command, vars(error)["option_name"], arguments, has_subcommands=is_group) or message
     sentence = message if message.endswith((".", "?", "!")) else f"{message}."
     note(f"raylog: {sentence} Run '{path} --help' for usage.")
     return EXIT_USAGE

@@ -1,8 +1,8 @@
 """Options that several commands share, and their parsers. The parsers raise InvalidError for invalid values."""
 
 import asyncio
+import math
 import os
-import re
 import sys
 from collections.abc import Callable, Mapping
 from functools import partial, wraps
@@ -12,6 +12,7 @@ from typing import Annotated, Any, Final, NamedTuple
 
 import typer
 
+from raylog.cli.kafka_flags import reject_format_properties
 from raylog.cli.output import note, visible
 from raylog.client.cluster import Cluster, pairs_of
 from raylog.client.connection import DEFAULT_BOOTSTRAP_SERVER
@@ -20,11 +21,11 @@ from raylog.client.properties_file import read_properties_file
 from raylog.client.times import EXAMPLES, LOCAL, parse_time_ms
 from raylog.model.errors import InvalidError
 from raylog.model.runtime.clock import SystemClock
+from raylog.model.text.quantities import UNCLEAR_IF_LONG, parse_duration_s, plain_setting
 from raylog.protocol.client.properties import ClientProperties
 
 Command = Callable[..., Any]
 
-_SECONDS: Final = {"min": 60, "h": 3600, "d": 86_400, "w": 604_800}
 TIME_HELP: Final = f"Write a time as {EXAMPLES}. A time without a zone is local time."
 """The sentences that end the help of each option that takes a point in time."""
 
@@ -61,8 +62,26 @@ CommandConfig = Annotated[
         "The command line takes precedence over the file, and RAYLOG_PROPERTIES is not used.",
     ),
 ]
-seconds_option = partial(typer.Option, min=0.1, metavar="SECONDS")
-"""Declares a ``--timeout`` option, given its help text."""
+
+
+def seconds_option(*, help: str, least_s: float = 0.1, most_s: float = math.inf) -> Any:
+    """Declare an option that takes a number of seconds, or a duration with a unit."""
+
+    def parse(text: str | float) -> float:
+        try:
+            seconds: float | None = float(text)
+        except ValueError:
+            seconds = parse_duration_s(str(text))
+        if seconds is None:
+            raise typer.BadParameter(f"'{text}' is not a duration: write a number of seconds, or 500ms, 30s or 5min.")
+        if not least_s <= seconds <= most_s:
+            bounds = f"at least {least_s:g}" if most_s == math.inf else f"from {least_s:g} to {most_s:g}"
+            raise typer.BadParameter(f"{text} is out of range: specify {bounds} seconds.")
+        return seconds
+
+    return typer.Option(parser=parse, metavar="SECONDS", help=help)
+
+
 Timeout = Annotated[
     float, seconds_option(help="How many seconds to wait for each response from the cluster before the command fails.")
 ]
@@ -183,6 +202,7 @@ def client_settings(
     """
     # Typer splits the environment variable without regard for quotes, so its result is not used.
     given = properties_of(properties or (), "--property") if _is_on_command_line(context, "properties") else {}
+    reject_format_properties(context.info_name or "", given)
     if command_config is None:
         default_servers, defaults = split_bootstrap({} if given else environment_properties())
     else:
@@ -230,16 +250,20 @@ def _after_1970(ms: int) -> int:
 
 
 def seconds_of(text: str, option: str) -> int:
-    """Parse a duration such as 72h into seconds."""
-    found = re.fullmatch(r"(\d+)\s*(min|h|d|w)", text, re.ASCII)
-    if found is None or int(found[1]) == 0:
-        raise InvalidError(f"'{text}' is not a duration for {option}: write it as 72h, with min, h, d or w.")
-    return int(found[1]) * _SECONDS[found[2]]
+    """Parse a long period, such as 72h or 6months, into whole seconds."""
+    if (seconds := parse_duration_s(text, refusing=UNCLEAR_IF_LONG) or 0) < 1:
+        raise InvalidError(f"'{text}' is not a duration for {option}: write it as 72h, with min, h, d, w, months or y.")
+    return round(seconds)
+
+
+def settings_in(texts: list[str] | None, option: str) -> dict[str, str]:
+    """Parse Kafka settings, and convert values with units, as in ``retention.ms=7d``."""
+    return {name: plain_setting(name, value) for name, value in pairs_of(texts, option).items()}
 
 
 def settings_to_change(changes: list[str] | None, unset: list[str] | None) -> dict[str, str]:
     """Parse the values of ``--set``, and check that ``--unset`` names none of them."""
-    wanted = pairs_of(changes, "--set")
+    wanted = settings_in(changes, "--set")
     if both := wanted.keys() & set(unset or ()):
         raise InvalidError(f"The setting '{min(both)}' is both set and unset: choose one.")
     return wanted

@@ -15,11 +15,12 @@ from raylog.cli.options import (
     Yes,
     confirm,
     on_cluster,
+    settings_in,
     settings_to_change,
     whole_second_of,
 )
 from raylog.cli.output import note, print_json, print_settings, print_table, time_text
-from raylog.client.cluster import Cluster, no_topic, pairs_of
+from raylog.client.cluster import Cluster, no_topic
 from raylog.client.controller import explain_refusal, restore_topic, restore_window_s
 from raylog.client.topics import (
     add_partitions,
@@ -90,7 +91,7 @@ def create(
             "--config",
             "-c",
             metavar="NAME=VALUE",
-            help="A setting for the new topics, such as retention.ms=86400000. Repeatable. Other settings take the "
+            help="A setting for the new topics, such as retention.ms=7d. Repeatable. Other settings take the "
             "cluster's defaults.",
         ),
     ] = None,
@@ -100,7 +101,7 @@ def create(
     json: Json = False,
 ) -> None:
     """Create topics."""
-    settings = pairs_of(config, "--config")
+    settings = settings_in(config, "--config")
     created = create_topics(
         cluster,
         names,
@@ -219,7 +220,7 @@ def configs(
             "--set",
             "-s",
             metavar="NAME=VALUE",
-            help="Change one of the topic's settings, such as retention.ms=86400000. Repeatable.",
+            help="Change one of the topic's settings, such as retention.ms=7d. Repeatable.",
         ),
     ] = None,
     unset: Annotated[

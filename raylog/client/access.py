@@ -9,6 +9,7 @@ from raylog.model.acls import EVERYTHING, USER_PREFIX, Acl, Operation, Pattern, 
 from raylog.model.client_quotas import BYTE_RATES, REQUEST_TIME
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.security import ITERATIONS, SCRAM_MECHANISMS, salted_passwords
+from raylog.model.text.quantities import parse_rate_bytes_s
 
 _DESCRIBE_USERS, _ALTER_USERS = 50, 51
 _DESCRIBE_ACLS, _CREATE_ACLS, _DELETE_ACLS = 29, 30, 31
@@ -192,11 +193,8 @@ def limit_of(key: str, text: str) -> float | None:
 
 
 def rate_of(text: str) -> float | None:
-    from raylog.storage.wals.wal_class import parse_size
-
     if text == NO_LIMIT:
         return None
-    try:
-        return float(parse_size(text))
-    except ValueError as error:
-        raise InvalidError(f"{error}: specify a size such as 500000, 512KiB or 10MiB, or '{NO_LIMIT}'.") from None
+    if (bytes_s := parse_rate_bytes_s(text)) is None:
+        raise InvalidError(f"'{text}' is not a size per second: specify 500000, 10MiB/s or 1Gbit/s, or '{NO_LIMIT}'.")
+    return float(round(bytes_s))  # Kafka accepts only whole byte rates

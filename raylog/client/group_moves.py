@@ -6,7 +6,8 @@ from typing import Any
 from raylog.client.cluster import Cluster
 from raylog.client.groups import SHARE, Group, move_share_group, positions_of
 from raylog.client.offsets import begin_and_end, list_offsets, partitions_of
-from raylog.client.times import EXAMPLES, LOCAL, parse_time_ms
+from raylog.client.times import EXAMPLES, LOCAL, parse_time_ms, time_resembling
+from raylog.doctor.findings import count
 from raylog.model.errors import InvalidError
 from raylog.model.runtime.clock import SystemClock
 
@@ -52,6 +53,19 @@ def planned_moves(
         }
         for place, (begin, end) in bounds.items()
     ]
+
+
+def overshoot_warning(to: str | None, planned: list[dict[str, Any]]) -> str | None:
+    """Return a warning if ``to`` is an offset beyond a partition's end, so that the plan skips its whole backlog."""
+    if to is None or not to.isdecimal():
+        return None
+    if not (beyond := sum(row["after"] < int(to) for row in planned)):
+        return None
+    warning = (
+        f"The offset {to} is beyond the end of {count(beyond, 'partition')}, so the group skips all records there."
+    )
+    time = time_resembling(int(to))
+    return warning if time is None else f"{warning} If you meant a Unix time, reset the group to {time} instead."
 
 
 def _time_ms(text: str) -> int:

@@ -5,14 +5,15 @@ from datetime import UTC, datetime, timedelta, tzinfo
 from typing import Final
 
 from raylog.model.settings.group_config import duration_of
+from raylog.model.text.quantities import CALENDAR_UNITS, NO_UNIT, parse_duration_s
 
 LOCAL: Final = None
 """The ``default_zone`` that stands for this machine's time zone."""
 EXAMPLES: Final = "2026-11-26T04:00:00Z, '10 minutes ago' or PT10M"
 """One example of each accepted form, for help texts and error messages."""
 
-_AGO: Final = re.compile(r"(\d{1,12}) ?(s|seconds?|min|minutes?|h|hours?|d|days?|weeks?) ago", re.ASCII)
-_SECONDS_BY_INITIAL: Final = {"s": 1, "m": 60, "h": 3600, "d": 86_400, "w": 604_800}
+_UNIX_MS: Final = re.compile(r"[1-9][0-9]{12}")
+"""The times from 2001 to 2286. A shorter number may be in seconds, or a date such as 20261126."""
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MILLISECOND: Final = timedelta(milliseconds=1)
 
@@ -20,18 +21,35 @@ _MILLISECOND: Final = timedelta(milliseconds=1)
 def parse_time_ms(text: str, *, now_ms: int, default_zone: tzinfo | None) -> int | None:
     """Parse a point in time into Unix milliseconds. Returns None if the text is not one.
 
-    The text is an ISO 8601 date or time, a phrase such as ``10 minutes ago``, or an ISO 8601 duration before
-    ``now_ms``, such as ``PT2H``. A time without a zone is in ``default_zone``. A time before 1970 becomes 0, because
-    negative timestamps have special meanings in Kafka's requests.
+    The text is an absolute time, a phrase such as ``10 minutes ago``, or an ISO 8601 duration before ``now_ms``, such
+    as ``PT2H``. A time without a zone is in ``default_zone``. A time before 1970 becomes 0, because negative timestamps
+    have special meanings in Kafka's requests.
     """
-    if (ago := _AGO.fullmatch(text)) is not None:
-        return max(0, now_ms - 1000 * int(ago[1]) * _SECONDS_BY_INITIAL[ago[2][0]])
+    if text.endswith(" ago"):
+        ago_s = parse_duration_s(text.removesuffix(" ago"), refusing=(*NO_UNIT, *CALENDAR_UNITS))
+        return None if ago_s is None else max(0, now_ms - round(1000 * ago_s))
     if (duration := duration_of(text)) is not None:
         return max(0, now_ms - duration // _MILLISECOND)
+    return parse_absolute_time_ms(text, default_zone=default_zone)
+
+
+def parse_absolute_time_ms(text: str, *, default_zone: tzinfo | None) -> int | None:
+    """Parse an ISO 8601 date or time, or Unix milliseconds. Returns None for any other text."""
+    if _UNIX_MS.fullmatch(text):
+        return int(text)
     try:
         return unix_ms(datetime.fromisoformat(text), default_zone=default_zone)
     except (ValueError, OverflowError):
         return None
+
+
+def time_resembling(offset: int) -> str | None:
+    """Return the ISO 8601 time that a supposed offset stands for in Unix milliseconds or seconds, if it may be one."""
+    for ms in (offset, offset * 1000):
+        if 10**12 <= ms < 10**13:
+            time = _EPOCH + ms * _MILLISECOND
+            return time.isoformat(timespec="milliseconds" if ms % 1000 else "seconds").replace("+00:00", "Z")
+    return None
 
 
 def unix_ms(time: datetime, *, default_zone: tzinfo | None) -> int:

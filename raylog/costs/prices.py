@@ -29,6 +29,12 @@ class Arch(StrEnum):
     X86 = "x86"
     ARM = "arm"
 
+    @classmethod
+    def _missing_(cls, value: object) -> "Arch | None":
+        """Accept any case, and the names that operating systems and clouds use."""
+        names = {cls.X86: ("x86", "x86_64", "x86-64", "x64", "amd64"), cls.ARM: ("arm", "arm64", "aarch64")}
+        return next((arch for arch in cls if str(value).lower() in names[arch]), None)
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RequestPrices:
@@ -138,10 +144,17 @@ class Region:
     file_systems: tuple[FileSystem, ...] = ()
 
     def file_system(self, key: str) -> FileSystem:
-        """Return a regional file system. Raises InvalidError if the region has no price for it."""
-        for each in self.file_systems:
-            if each.key == key:
-                return each
+        """Return a regional file system by its key, or by a word of its name that no other has, such as FSx.
+
+        Raises InvalidError if the region has no price for it.
+        """
+        for matches in (
+            [each for each in self.file_systems if each.key == key],
+            [each for each in self.file_systems if each.key.lower() == key.lower()],
+            [each for each in self.file_systems if key.lower() in each.name.lower().split()],
+        ):
+            if len(matches) == 1:
+                return matches[0]
         known = ", ".join(each.key for each in self.file_systems)
         raise InvalidError(
             f"There is no price for the file system '{key}' in {self.name}{known and f', only for {known}'}: add it to "
@@ -195,6 +208,8 @@ class PriceFile:
 
         Raises InvalidError if the file does not list the region.
         """
+        if provider not in self._clouds:
+            provider = next((each for each in self._clouds if each.lower() == provider.lower()), provider)
         cloud = self._clouds.get(provider, {})
         name = name or next(iter(cloud), "")
         if name not in cloud:

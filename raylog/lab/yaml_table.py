@@ -3,29 +3,30 @@
 import re
 import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from datetime import UTC, date, datetime
 from pathlib import Path
 from typing import Any, Final
 
 import yaml
 
+from raylog.client.times import parse_absolute_time_ms, unix_ms
 from raylog.model.errors import InvalidError
 from raylog.model.text.paths import expand_home
+from raylog.model.text.quantities import (
+    NO_UNIT,
+    has_unit,
+    parse_duration_s,
+    parse_rate_bytes_s,
+    parse_size_bytes,
+    plain_setting,
+)
 
-_NUMBER: Final = r"\d{1,15}(?:\.\d+)?"
+_PERCENTAGE: Final = re.compile(r"\s*(\d{1,15}(?:\.\d+)?)\s*%\s*")
 _NUMBER_MAX: Final = 2**63
-_SECONDS: Final = {"s": 1, "m": 60, "min": 60, "h": 3600, "d": 86_400, "w": 604_800}
-_DURATION_PART: Final = rf"({_NUMBER})\s*(min|[smhdw])\s*"
-_BYTES: Final = {
-    "B": 1,
-    "kB": 1000,
-    **{f"{prefix}B": 1000**power for power, prefix in enumerate("KMGT", 1)},
-    **{f"{prefix}iB": 1024**power for power, prefix in enumerate("KMGT", 1)},
-}
 _OPTION_VALUES_MAX: Final = 20_000
 _SHOWN_MAX: Final = 80
-_YEARS: Final = range(1971, 2200)
+_TIMES_MS: Final = range(*(unix_ms(datetime(year, 1, 1, tzinfo=UTC), default_zone=UTC) for year in (1971, 2200)))
 
 
 def read_yaml(text: str, what: str) -> Any:
@@ -50,10 +51,8 @@ def reject_clock_times(text: str, file: str) -> None:
 
 
 def seconds_in(text: str) -> float | None:
-    """Convert a duration such as ``1h30min``. Return None for any other text."""
-    if not re.fullmatch(f"(?:{_DURATION_PART})+", text):
-        return None
-    return sum(float(number) * _SECONDS[unit] for number, unit in re.findall(_DURATION_PART, text))
+    """Convert a duration with a unit, such as ``1h30min``. Return None for any other text."""
+    return parse_duration_s(text, refusing=NO_UNIT)
 
 
 def _yaml_problem(error: Exception) -> str:
@@ -134,7 +133,7 @@ class Table:
         """Return a number of seconds, or a duration such as ``1h30min``."""
         if not isinstance(value := self._get(key, default), str):
             return self.number(key, default, above=above)
-        if (seconds := seconds_in(value)) is None:
+        if (seconds := parse_duration_s(value)) is None:
             raise self.wrong(key, "a number of seconds, or a duration such as 90s, 15min, 1h30min or 2d")
         if above and not seconds:
             raise self.wrong(key, "a duration above 0")
@@ -143,7 +142,7 @@ class Table:
     def size_bytes(self, key: str, default: int | None = None) -> int:
         if not isinstance(value := self._get(key, default), str):
             return self.whole(key, default, least=1)
-        if not (size := round(_quantity(value, _BYTES) or 0)):
+        if not (size := parse_size_bytes(value)):
             raise self.wrong(key, "a number of bytes, or a size above 0 such as 64KiB or 1MB")
         return size
 
@@ -151,24 +150,24 @@ class Table:
         """Return a number of records per second, which the file may give as a throughput."""
         if not isinstance(value := self._get(key, None), str):
             return self.number(key, above=True)
-        if not (bytes_s := _quantity(value, _BYTES, "/s")):
+        if not has_unit(value) or not (bytes_s := parse_rate_bytes_s(value)):
             raise self.wrong(key, "a number of records per second, or a throughput above 0 such as 300MiB/s or 1.5GB/s")
         return bytes_s / record_bytes
 
     def fraction(self, key: str, default: float | None = None) -> float:
         value = self._get(key, default)
-        if (percent := _quantity(value, {"%": 1})) is not None:
-            value = percent / 100
+        if isinstance(value, str) and (percentage := _PERCENTAGE.fullmatch(value)):
+            value = float(percentage[1]) / 100
         if isinstance(value, bool) or not isinstance(value, int | float) or not 0 <= value <= 1:
             raise self.wrong(key, "a fraction from 0 to 1, or a percentage such as 20%")
         return float(value)
 
     def unix_ms(self, key: str) -> int:
         """Return a date or time, which is in UTC unless it has an offset."""
-        if isinstance(value := self._get(key, None), str | date):
-            with suppress(ValueError):
-                if (time := datetime.fromisoformat(str(value))).year in _YEARS:
-                    return round(time.replace(tzinfo=time.tzinfo or UTC).timestamp() * 1000)
+        if isinstance(value := self._get(key, None), str | date | int):
+            ms = parse_absolute_time_ms(str(value), default_zone=UTC)
+            if ms is not None and ms in _TIMES_MS:
+                return ms
         raise self.wrong(key, "a date and time such as 2026-03-02T06:00+01:00")
 
     def time_text(self, key: str) -> str:
@@ -184,11 +183,13 @@ class Table:
         return tuple(value)
 
     def settings(self, key: str) -> dict[str, str]:
-        """Return Kafka settings by name, converting numbers and booleans to strings."""
+        """Return Kafka settings by name, as Kafka's API takes them: as strings, and without units."""
         value = self._get(key, {})
         if not isinstance(value, Mapping) or not all(isinstance(one, str | int | float) for one in value.values()):
             raise self.wrong(key, "a table of setting names and values")
-        return {str(name): str(one).lower() if isinstance(one, bool) else str(one) for name, one in value.items()}
+        texts = {str(name): str(one).lower() if isinstance(one, bool) else str(one) for name, one in value.items()}
+        with self.checking(key):
+            return {name: plain_setting(name, text) for name, text in texts.items()}
 
     def options(self, key: str) -> dict[str, object]:
         """Return a table of arbitrary values. Its size is checked, because YAML's aliases can multiply it."""
@@ -258,9 +259,3 @@ def _shown(value: object) -> str:
         return "a list"
     text = repr(value) if isinstance(value, str) else str(value)
     return text if len(text) <= _SHOWN_MAX else f"{text[:_SHOWN_MAX]}…"
-
-
-def _quantity(value: object, units: Mapping[str, float], suffix: str = "") -> float | None:
-    """Convert a number with one of the units and the suffix. Return None for any other value."""
-    found = isinstance(value, str) and re.fullmatch(rf"({_NUMBER})\s*(\S+){suffix}", value.strip())
-    return float(found[1]) * units[found[2]] if found and found[2] in units else None

@@ -63,9 +63,8 @@ async def export(
     ] = False,
     quiet: Annotated[
         float,
-        typer.Option(
-            min=1,
-            metavar="SECONDS",
+        seconds_option(
+            least_s=1,
             help="With --follow, treat producers as stopped after this many seconds without writes.",
         ),
     ] = 10,

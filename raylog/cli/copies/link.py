@@ -15,6 +15,7 @@ from raylog.client.cluster import Cluster
 from raylog.client.controller import links_of, order_link
 from raylog.client.properties import PROPERTIES_VARIABLE, properties_of
 from raylog.model.errors import InvalidError, RetryError
+from raylog.model.text.quantities import parse_rate_bytes_s
 
 link = typer.Typer(help="Migrate topics from another Kafka cluster while clients keep running.", no_args_is_help=True)
 Name = Annotated[str, typer.Argument(metavar="NAME", help="The link's name.")]
@@ -447,18 +448,12 @@ def _start_ms(text: str) -> int:
 
 def _rate(text: str | None) -> int:
     """Parse a ``--rate`` value, such as 50MiB, into bytes per second. Returns 0, which means unlimited, for "none" or
-    None. Raises InvalidError for any other value that is not a positive size."""
-    from raylog.storage.wals.wal_class import parse_size
-
-    if text in (None, "none"):
+    None. Raises InvalidError for any other value that is not a positive rate."""
+    if text is None or text == "none":
         return 0
-    try:
-        rate = parse_size(str(text))
-    except ValueError:
-        rate = 0
-    if rate < 1:
+    if (rate := round(parse_rate_bytes_s(text) or 0)) < 1:
         raise InvalidError(
-            f"'{text}' is not a rate: specify bytes per second, such as 500000, 512KiB or 50MiB, or 'none'."
+            f"'{text}' is not a rate: specify bytes per second, such as 500000, 50MiB/s or 1Gbit/s, or 'none'."
         )
     return rate
 

@@ -17,12 +17,13 @@ from typing import TYPE_CHECKING, Annotated, TypeAlias, cast, get_args
 
 import typer
 
-from raylog.cli.options import on_cluster, seconds_option
+from raylog.cli.options import TIME_HELP, on_cluster, seconds_option, time_of
 from raylog.cli.output import note, visible
 from raylog.cli.records.uncommitted_report import UncommittedReport
 from raylog.client.cluster import Cluster, check_partition, is_transient_error, or_raise
 from raylog.client.decoding import Decoded, Part, RecordDecoder
-from raylog.client.offsets import begin_and_end
+from raylog.client.offsets import begin_and_end, list_offsets
+from raylog.client.times import time_resembling
 from raylog.model.errors import InvalidError, RaylogError
 from raylog.model.runtime.clock import SystemClock
 
@@ -60,6 +61,7 @@ FORMAT_HELP = (
     r"%s value, %k key, %t topic, %p partition, %o offset, %T timestamp in ms, %h headers, %S and %K value and key "
     r"lengths, %% a percent sign; \n, \t, \0 as usual."
 )
+_NAMED_OFFSETS = {"earliest": 0, "latest": 2**63 - 1}
 _POLL_S = 0.1
 _POLL_RECORDS = 1000
 
@@ -136,6 +138,16 @@ def _text_or_base64(name: str, content: bytes | None) -> dict[str, str | None]:
         return {f"{name}_base64": base64.b64encode(content).decode()}
 
 
+def _offset(text: str) -> int:
+    """Parse ``--offset``. The named positions become offsets that each partition clamps to its start or end."""
+    try:
+        return _NAMED_OFFSETS[text] if text in _NAMED_OFFSETS else int(re.sub(r"\.0+$", "", text))
+    except ValueError:
+        raise typer.BadParameter(
+            f"'{text}' is not an offset: write a whole number, earliest or latest, or use --start for a time."
+        ) from None
+
+
 @on_cluster(10, timeout_option=ConsumeTimeout, any_kafka=True)
 def consume(
     cluster: Cluster,
@@ -148,7 +160,7 @@ def consume(
             metavar="GROUP",
             help="Join this consumer group, resume from its committed offsets, and commit the offsets of printed "
             "records. By default, no group is joined, nothing is committed, and READ on the topic is enough. This "
-            "option cannot be combined with --offset, --partition or --exit.",
+            "option cannot be combined with --offset, --start, --partition or --exit.",
         ),
     ] = None,
     from_beginning: Annotated[
@@ -162,9 +174,17 @@ def consume(
     offset: Annotated[
         int | None,
         typer.Option(
+            parser=_offset,
             metavar="N",
-            help="Start at this offset in each partition. A negative value counts back from the end: -10 starts 10 "
-            "offsets before it. By default, only new records are printed.",
+            help="Start at this offset in each partition, or at 'earliest' or 'latest'. A negative value counts back "
+            "from the end: -10 starts 10 offsets before it. By default, only new records are printed.",
+        ),
+    ] = None,
+    start: Annotated[
+        str | None,
+        typer.Option(
+            metavar="TIME",
+            help=f"Start at each partition's first record whose timestamp is at or after this time. {TIME_HELP}",
         ),
     ] = None,
     partition: Annotated[
@@ -193,15 +213,13 @@ def consume(
             "--exit",
             "-e",
             help="Exit at the end offsets that the partitions had when the command started, instead of waiting for "
-            "new records. Combine it with --from-beginning or --offset, or nothing is printed. Not allowed with "
-            "--group.",
+            "new records. Combine it with --from-beginning, --offset or --start, or nothing is printed. Not allowed "
+            "with --group.",
         ),
     ] = False,
     idle: Annotated[
         float | None,
-        typer.Option(
-            min=0.1,
-            metavar="SECONDS",
+        seconds_option(
             help="Exit if no record arrives for this many seconds. By default, the command waits indefinitely.",
         ),
     ] = None,
@@ -250,6 +268,9 @@ def consume(
         )
     if from_beginning and offset is not None:
         raise InvalidError("--from-beginning and --offset are mutually exclusive: choose one.")
+    if start is not None and (group is not None or from_beginning or offset is not None):
+        raise InvalidError("--start cannot be combined with --group, --from-beginning or --offset: choose one.")
+    start_ms = None if start is None else time_of(start, "--start")
     if json and output_format != DEFAULT_FORMAT:
         note("--format has no effect with --json.")
     decoder = None
@@ -276,7 +297,9 @@ def consume(
                     check_partition(topic, number, numbers)
                 consumer = stack.enter_context(closing(_groupless(cluster, topic, level, from_beginning, report)))
                 reading = ConsumeSession(cluster, consumer, topic, member=None, report=report, decoder=decoder)
-                reading.assign(sorted(set(partition or numbers)), from_beginning, offset, exit_at_end)
+                reading.assign(
+                    sorted(set(partition or numbers)), 0 if from_beginning else offset, start_ms, exit_at_end
+                )
             reading.run(render, max_records, idle)
         if report is not None:
             sys.stdout.buffer.flush()
@@ -344,20 +367,23 @@ class ConsumeSession:
         self._ends: dict[int, int] | None = None
         """With --exit: the end offsets of the partitions that have not been read to their end yet."""
 
-    def assign(self, numbers: Iterable[int], from_beginning: bool, offset: int | None, exit_at_end: bool) -> None:
+    def assign(self, numbers: Iterable[int], offset: int | None, start_ms: int | None, exit_at_end: bool) -> None:
+        """Start each partition at ``offset``, at the time ``start_ms``, or by default at its end."""
         from confluent_kafka import TopicPartition
 
         ends = {}
         places = []
         # Use a temporary copy of the cluster, so that its admin client disconnects before consuming starts.
-        bounds = begin_and_end(replace(self._cluster), [(self._topic, number) for number in numbers])
+        cluster = replace(self._cluster)
+        bounds = begin_and_end(cluster, [(self._topic, number) for number in numbers])
+        at_time = {} if start_ms is None else list_offsets(cluster, bounds, start_ms)
+        if offset is not None and all(end < offset for _, end in bounds.values()) and (time := time_resembling(offset)):
+            note(f"Warning: The offset {offset} is beyond the end. If you meant a Unix time, use --start {time}.")
         for (_, number), (begin, end) in bounds.items():
-            if from_beginning:
-                start = begin
-            elif offset is None:
-                start = end
-            else:
+            if offset is not None:
                 start = min(max(offset if offset >= 0 else end + offset, begin), end)
+            elif (start := at_time.get((self._topic, number), -1)) < 0:
+                start = end
             if start < end:
                 ends[number] = end
             places.append(TopicPartition(self._topic, number, start))

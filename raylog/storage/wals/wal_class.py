@@ -29,6 +29,7 @@ from raylog.model.limits import Limits
 from raylog.model.limits.storage import StoreLimits
 from raylog.model.runtime.clock import Clock, Random, system_random
 from raylog.model.runtime.logs import role_logger
+from raylog.model.text.quantities import parse_size_bytes
 from raylog.model.wal_kinds import WalKind
 from raylog.storage.disk_room import room_on
 from raylog.storage.in_parallel import in_parallel
@@ -44,7 +45,6 @@ from raylog.storage.wals.wal_pool import ThreadOffload
 from raylog.storage.wals.zone_wal import ZoneWal, ZoneWalLimits
 
 _LOG = role_logger("wal")
-_UNITS = {"": 1, "B": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30, "TiB": 1 << 40}
 DEFAULT_OBJECT_POLICY = FlushPolicy(interval_ms=250, max_bytes=8 << 20, immediate=True)
 _CAPACITY_BYTES_MIN = 256 << 20
 """The minimum capacity exceeds the largest request, so that any entry fits alongside the active segment."""
@@ -254,14 +254,6 @@ def _object_policy(wal_class: WalClass, store_url: str) -> FlushPolicy:
     return replace(wal_class.flush_policy, has_free_puts=bool(store_url) and has_free_puts(store_url))
 
 
-def parse_size(text: str) -> int:
-    """Convert a size such as ``64MiB``, ``8GiB`` or ``4096`` to bytes. Raises ValueError."""
-    found = re.fullmatch(r"(\d+)\s*([KMGT]iB|B)?", text)
-    if found is None:
-        raise ValueError(f"{text!r} is not a size")
-    return int(found[1]) * _UNITS[found[2] or ""]
-
-
 def _file_class(name: str, url: str, parts: SplitResult, parameters: Mapping[str, str]) -> WalClass:
     if parts.netloc or not parts.path.startswith("/"):
         raise InvalidError(
@@ -271,12 +263,12 @@ def _file_class(name: str, url: str, parts: SplitResult, parameters: Mapping[str
         name,
         parameters,
         {
-            "capacity": parse_size,
-            "segment": parse_size,
+            "capacity": _size,
+            "segment": _size,
             "flush_interval_ms": _positive,
-            "flush_bytes": parse_size,
+            "flush_bytes": _size,
             "inline_commit_ms": _not_negative,
-            "inline_commit_bytes": parse_size,
+            "inline_commit_bytes": _size,
         },
     )
     defaults = FileWalLimits()
@@ -303,9 +295,7 @@ def _object_class(name: str, url: str, parts: SplitResult, parameters: Mapping[s
             f"WAL class {name} has the URL {url!r}, but an object WAL always uses the cluster's own bucket: write "
             "'object:'."
         )
-    values = _parameters(
-        name, parameters, {"interval_ms": _positive, "max_bytes": parse_size, "early_bytes": parse_size}
-    )
+    values = _parameters(name, parameters, {"interval_ms": _positive, "max_bytes": _size, "early_bytes": _size})
     policy = replace(
         DEFAULT_OBJECT_POLICY,
         interval_ms=int(values.get("interval_ms", DEFAULT_OBJECT_POLICY.interval_ms)),
@@ -322,9 +312,9 @@ def _zones_class(name: str, url: str) -> WalClass:
     options = dict(parse_qsl(query, keep_blank_values=True))
     known: dict[str, Callable[[str], float]] = {
         "interval_ms": _positive,
-        "capacity": parse_size,
+        "capacity": _size,
         "flush_interval_ms": _positive,
-        "flush_bytes": parse_size,
+        "flush_bytes": _size,
     }
     values = _parameters(name, {key: options.pop(key) for key in known if key in options}, known)
     buckets = tuple(_with_options(bucket, options) for bucket in (*others, last))
@@ -406,6 +396,12 @@ def _parameters(
         except ValueError as error:
             raise InvalidError(f"WAL class {name} has {key}={text!r}, which is not a valid value.") from error
     return values
+
+
+def _size(text: str) -> int:
+    if (size_bytes := parse_size_bytes(text)) is None:
+        raise ValueError("must be a size")
+    return size_bytes
 
 
 def _not_negative(text: str) -> float:

@@ -15,7 +15,7 @@ from raylog.storage.stores.store_url import open_store
 from raylog.storage.wals import wal_class
 from raylog.storage.wals.file_wal import FileWal
 from raylog.storage.wals.object_wal import ObjectWal
-from raylog.storage.wals.wal_class import check_buckets, object_wals, open_wal, parse_size, parse_wal_class
+from raylog.storage.wals.wal_class import check_buckets, object_wals, open_wal, parse_wal_class
 
 
 def test_a_file_class_with_all_its_parameters() -> None:
@@ -89,7 +89,7 @@ def test_a_class_in_several_buckets() -> None:
         ("fast", "file://host/mount", "absolute path"),
         ("fast", "file:relative", "absolute path"),
         ("fast", "file:///m?segmnt=1MiB", "valid parameters are capacity, segment"),
-        ("fast", "file:///m?segment=1MB", "segment='1MB'"),
+        ("fast", "file:///m?segment=1M", "segment='1M'"),
         ("fast", "file:///m?segment=10KiB", "the minimum is 1MiB"),
         ("fast", "file:///m?capacity=100MiB", "needs at least 256MiB"),
         ("fast", "file:///m?capacity=256MiB&segment=128MiB", "four segments"),
@@ -128,10 +128,11 @@ def test_a_class_says_which_nodes_have_its_mount() -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "size_bytes"), [("4096", 4096), ("1KiB", 1024), ("64 MiB", 64 << 20), ("2GiB", 2 << 30), ("7B", 7)]
+    ("text", "size_bytes"),
+    [("4096", 4096), ("1KiB", 1024), ("64 MiB", 64 << 20), ("2GiB", 2 << 30), ("7B", 7), ("1.5MB", 1_500_000)],
 )
 def test_sizes(text: str, size_bytes: int) -> None:
-    assert parse_size(text) == size_bytes
+    assert parse_wal_class("wal", f"object:?early_bytes={text}").flush_policy.early_bytes == size_bytes
 
 
 async def test_a_class_opens_its_leaders_wal(tmp_path: Path) -> None:
