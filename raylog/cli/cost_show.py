@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from raylog.cli.options import Cloud, CloudRegion, Json, Prices, on_cluster
+from raylog.cli.options import Cloud, CloudRegion, Json, Prices, on_cluster, seconds_option
 from raylog.cli.output import note, print_json, print_rows, print_table, say
 from raylog.client.brokers import broker_count
 from raylog.client.cluster import Cluster
@@ -40,10 +40,8 @@ def show(
     ] = None,
     seconds: Annotated[
         float,
-        typer.Option(
-            min=0.1,
-            max=3600,
-            metavar="SECONDS",
+        seconds_option(
+            most_s=3600,
             help="How many seconds to measure the cluster's traffic for. The result is extrapolated to a month.",
         ),
     ] = 10,
