@@ -35,6 +35,23 @@ Tables and JSON go to standard output. Progress, notes and errors go to standard
 success, 2 if the command line cannot be parsed, and 1 for other errors.
 
 A usage line shows a command's arguments and its required options.
+
+## Units
+
+Commands and [experiment files](guides/lab.md#write-an-experiment) share these spellings:
+
+| quantity | examples | notes |
+|---|---|---|
+| size | `4096`, `64KiB`, `1.5GB` | `kB`, `MB` and `GB` are decimal. `KiB`, `MiB` and `GiB` are binary. |
+| rate | `100MB/s`, `1Gbit/s`, `5TB/day` | A size alone is per second. |
+| duration | `500ms`, `30s`, `1h30min`, `'7 days'`, `6months`, `1y` | A month has 30 days, and a year 365. |
+| time | `2026-11-26T04:00:00Z`, `1700000000000`, `'10 minutes ago'`, `PT10M` | Experiments take only the first two. |
+
+A time of 13 digits is in Unix milliseconds, except in `reset-offsets --to`, where every number is an offset. Topic and
+group settings whose names end in `.ms` or `.bytes` also take units, as in `retention.ms=7d`. The command converts them,
+because Kafka's API accepts only plain numbers. [Limits](limits.md) and client properties take no units.
+
+Ambiguous spellings are refused: `10M`, `10Mb/s`, and `6m` for a setting or a period such as a retention.
 """
 
 _COMMON: Final = ("--bootstrap-server", "--property", "--command-config", "--timeout", "--json", "--yes")

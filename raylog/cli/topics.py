@@ -28,6 +28,7 @@ from raylog.client.topics import (
     create_topics,
     delete_topics,
     describe_topic,
+    empty_topic,
     is_override,
     settings_of,
 )
@@ -35,7 +36,7 @@ from raylog.model.errors import InvalidError, RaylogError, RetryError
 from raylog.model.runtime.clock import SystemClock
 from raylog.model.settings.topic_config import TABLE, TABLE_RETRY, has_table
 
-topics = typer.Typer(help="List, create, configure, delete and restore topics.", no_args_is_help=True)
+topics = typer.Typer(help="List, create, configure, empty, delete and restore topics.", no_args_is_help=True)
 
 
 @topics.command("list")
@@ -169,6 +170,22 @@ def delete(cluster: Cluster, names: Topics, yes: Yes = False, json: Json = False
             f"Until at least {time_text(until_ms)}, you can undo this with:\n  raylog topics restore "
             f"{shlex.quote(names[0])}"
         )
+
+
+@topics.command()
+@on_cluster(30, any_kafka=True)
+def empty(cluster: Cluster, name: Topic, yes: Yes = False, json: Json = False) -> None:
+    """Delete all of a topic's records, and keep the topic with its settings.
+
+    New records continue from the current end offsets. A compacted topic's cleanup.policy must include 'delete'.
+    """
+    cluster.metadata(name)
+    confirm(f"Delete all records of topic '{name}'?", yes=yes)
+    begins = empty_topic(cluster, name)
+    if json:
+        rows = [{"partition": number, "begin": begin} for number, begin in sorted(begins.items())]
+        return print_json({"name": name, "partitions": rows})
+    note(f"Emptied '{name}'.")
 
 
 @topics.command()

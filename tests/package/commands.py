@@ -65,6 +65,7 @@ def _topics(raylog):
     raylog("consume orders --group billing --from-beginning --max 2", "first\nsecond")
     raylog("topics describe orders", "retention.ms")
     raylog("lab record recorded.csv --duration 4s --interval 2s", "Nothing was produced")
+    raylog("topics empty old --yes", "Emptied")
     raylog("topics delete old --yes", "old")
     raylog("topics restore old --as restored", "restored")
     raylog("topics list", "restored")

@@ -81,6 +81,7 @@ COMMANDS = {
     "upgrade finish": ("--yes", 0, "finished"),
     "groups delete": ("readers --yes", 0, "readers"),
     "topics partitions": ("orders --count 2", 0, "orders"),
+    "topics empty": ("orders --yes", 0, "orders"),
     "topics delete": ("orders --yes", 0, "orders"),
 }
 """Each command's arguments, exit status and output, in the order of running. The errors come from the cluster."""
