@@ -15,11 +15,12 @@ from raylog.cli.options import (
     Yes,
     confirm,
     on_cluster,
+    settings_in,
     settings_to_change,
     whole_second_of,
 )
 from raylog.cli.output import note, print_json, print_settings, print_table, time_text
-from raylog.client.cluster import Cluster, no_topic, pairs_of
+from raylog.client.cluster import Cluster, no_topic
 from raylog.client.controller import explain_refusal, restore_topic, restore_window_s
 from raylog.client.topics import (
     add_partitions,
@@ -27,6 +28,7 @@ from raylog.client.topics import (
     create_topics,
     delete_topics,
     describe_topic,
+    empty_topic,
     is_override,
     settings_of,
 )
@@ -34,7 +36,7 @@ from raylog.model.errors import InvalidError, RaylogError, RetryError
 from raylog.model.runtime.clock import SystemClock
 from raylog.model.settings.topic_config import TABLE, TABLE_RETRY, has_table
 
-topics = typer.Typer(help="List, create, configure, delete and restore topics.", no_args_is_help=True)
+topics = typer.Typer(help="List, create, configure, empty, delete and restore topics.", no_args_is_help=True)
 
 
 @topics.command("list")
@@ -90,7 +92,7 @@ def create(
             "--config",
             "-c",
             metavar="NAME=VALUE",
-            help="A setting for the new topics, such as retention.ms=86400000. Repeatable. Other settings take the "
+            help="A setting for the new topics, such as retention.ms=7d. Repeatable. Other settings take the "
             "cluster's defaults.",
         ),
     ] = None,
@@ -100,7 +102,7 @@ def create(
     json: Json = False,
 ) -> None:
     """Create topics."""
-    settings = pairs_of(config, "--config")
+    settings = settings_in(config, "--config")
     created = create_topics(
         cluster,
         names,
@@ -171,6 +173,22 @@ def delete(cluster: Cluster, names: Topics, yes: Yes = False, json: Json = False
 
 
 @topics.command()
+@on_cluster(30, any_kafka=True)
+def empty(cluster: Cluster, name: Topic, yes: Yes = False, json: Json = False) -> None:
+    """Delete all of a topic's records, and keep the topic with its settings.
+
+    New records continue from the current end offsets. A compacted topic's cleanup.policy must include 'delete'.
+    """
+    cluster.metadata(name)
+    confirm(f"Delete all records of topic '{name}'?", yes=yes)
+    begins = empty_topic(cluster, name)
+    if json:
+        rows = [{"partition": number, "begin": begin} for number, begin in sorted(begins.items())]
+        return print_json({"name": name, "partitions": rows})
+    note(f"Emptied '{name}'.")
+
+
+@topics.command()
 @on_cluster(300)
 def restore(
     cluster: Cluster,
@@ -219,7 +237,7 @@ def configs(
             "--set",
             "-s",
             metavar="NAME=VALUE",
-            help="Change one of the topic's settings, such as retention.ms=86400000. Repeatable.",
+            help="Change one of the topic's settings, such as retention.ms=7d. Repeatable.",
         ),
     ] = None,
     unset: Annotated[
