@@ -49,7 +49,7 @@ Commands and [experiment files](guides/lab.md#write-an-experiment) share these s
 
 A time of 13 digits is in Unix milliseconds, except in `reset-offsets --to`, where every number is an offset. Topic and
 group settings whose names end in `.ms` or `.bytes` also take units, as in `retention.ms=7d`. The command converts them,
-because Kafka's API accepts only plain numbers. [Limits](limits.md) and client properties take no units.
+because Kafka's API accepts only plain numbers. A server's [limits](limits.md) and client properties take no units.
 
 Ambiguous spellings are refused: `10M`, `10Mb/s`, and `6m` for a setting or a period such as a retention.
 """

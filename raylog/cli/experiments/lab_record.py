@@ -4,7 +4,7 @@ import re
 import shlex
 from contextlib import closing
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Annotated
 
 import typer
 
@@ -14,8 +14,7 @@ from raylog.cli.output import note
 from raylog.client.cluster import Cluster
 from raylog.model.errors import InvalidError
 from raylog.model.runtime.clock import SystemClock
-
-_SECONDS: Final = {"": 1, "s": 1, "m": 60, "min": 60, "h": 3600, "d": 86_400, "w": 604_800}
+from raylog.model.text.quantities import parse_duration_s
 
 
 @on_cluster(15, any_kafka=True)
@@ -91,10 +90,10 @@ def record(
 
 
 def _seconds(text: str, option: str) -> int:
-    found = re.fullmatch(r"([1-9]\d{0,8}) ?([a-z]*)", text, re.ASCII)
-    if found is None or found[2] not in _SECONDS:
-        raise InvalidError(f"'{text}' is not a duration for {option}: write a whole number with s, min, h or d.")
-    return int(found[1]) * _SECONDS[found[2]]
+    seconds = parse_duration_s(text)
+    if not seconds or not seconds.is_integer():
+        raise InvalidError(f"'{text}' is not a duration for {option}: write whole seconds, such as 90s, 30min or 1d.")
+    return int(seconds)
 
 
 def _pattern(text: str | None) -> re.Pattern[str] | None:
