@@ -1,14 +1,20 @@
-"""Creates, describes, configures and deletes topics on any Kafka cluster."""
+"""Creates, describes, configures, empties and deletes topics on any Kafka cluster."""
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from raylog.client.cluster import Cluster, raise_first
 from raylog.client.offsets import begin_and_end
-from raylog.model.errors import InvalidError, RaylogError
+from raylog.model.errors import InvalidError, RaylogError, RetryError
 
 if TYPE_CHECKING:
     from confluent_kafka.admin import ConfigEntry
+
+_WHY_NOT_EMPTIED: Final = {
+    "POLICY_VIOLATION": "it is compacted: set its cleanup.policy to compact,delete first",
+    "TOPIC_EXCEPTION": "it is internal and protected: only the cluster itself removes its records",
+}
+"""The reasons for refusing DeleteRecords, by Kafka error name. The response carries only the code."""
 
 
 def create_topics(
@@ -55,6 +61,36 @@ def delete_topics(cluster: Cluster, names: Iterable[str]) -> None:
         lambda name: f"Topic '{name}'",
     )
     raise_first(responses.values())
+
+
+def empty_topic(cluster: Cluster, name: str) -> dict[int, int]:
+    """Delete all of a topic's records, and return each partition's new start offset. The topic keeps its settings, and
+    new records continue from those offsets.
+
+    Raises InvalidError or RetryError. Some partitions may be empty after a RetryError.
+    """
+    from confluent_kafka import OFFSET_END, KafkaException, TopicPartition
+
+    numbers = sorted(cluster.metadata(name).topics[name].partitions)
+    responses = cluster.request_each(
+        lambda left: cluster.admin.delete_records(
+            left, operation_timeout=cluster.timeout_s, request_timeout=cluster.timeout_s
+        ),
+        [TopicPartition(name, number, OFFSET_END) for number in numbers],
+        lambda _: f"Topic '{name}'",
+        needs_leaders=True,
+    )
+    starts = {}
+    for place, response in responses.items():
+        if isinstance(response, RaylogError):
+            cause = response.__cause__
+            if isinstance(cause, KafkaException) and (why := _WHY_NOT_EMPTIED.get(cause.args[0].name())):
+                raise InvalidError(f"The topic '{name}' cannot be emptied, because {why}.") from cause
+            raise response
+        if response.low_watermark < 0:  # librdkafka may report no error for a broker that did not respond
+            raise RetryError(f"The leader of partition {name}-{place.partition} did not respond: run 'raylog doctor'.")
+        starts[place.partition] = response.low_watermark
+    return starts
 
 
 def add_partitions(cluster: Cluster, name: str, count: int) -> None:

@@ -4,7 +4,9 @@ import pytest
 
 from raylog.client.cluster import Cluster
 from raylog.client.connection import ask_all
+from raylog.client.topics import empty_topic
 from raylog.model.audit import AUDIT_TOPIC
+from raylog.model.errors import InvalidError
 from raylog.model.schemas_topic import SCHEMAS_TOPIC
 from raylog.protocol.wire import request_schema
 from tests.harness.cluster import PATIENCE_S, running
@@ -32,3 +34,9 @@ def test_the_error_message_names_the_protection(client, topic, reason):
     ]:
         (response,) = ask_all(client, client.bootstrap, [build(request_schema(key, version), values)])
         assert reason in repr(response), key
+
+
+@pytest.mark.long
+def test_the_audit_log_cannot_be_emptied(client):
+    with pytest.raises(InvalidError, match="cannot be emptied, because it is internal and protected"):
+        empty_topic(client, AUDIT_TOPIC)
