@@ -1,20 +1,17 @@
 """Creates, describes, configures, empties and deletes topics on any Kafka cluster."""
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any
 
 from raylog.client.cluster import Cluster, raise_first
 from raylog.client.offsets import begin_and_end
 from raylog.model.errors import InvalidError, RaylogError, RetryError
+from raylog.model.links import LINK
+from raylog.model.standby import PRIMARY_LINK
 
 if TYPE_CHECKING:
     from confluent_kafka.admin import ConfigEntry
-
-_WHY_NOT_EMPTIED: Final = {
-    "POLICY_VIOLATION": "it is compacted: set its cleanup.policy to compact,delete first",
-    "TOPIC_EXCEPTION": "it is internal and protected: only the cluster itself removes its records",
-}
-"""The reasons for refusing DeleteRecords, by Kafka error name. The response carries only the code."""
 
 
 def create_topics(
@@ -84,13 +81,28 @@ def empty_topic(cluster: Cluster, name: str) -> dict[int, int]:
     for place, response in responses.items():
         if isinstance(response, RaylogError):
             cause = response.__cause__
-            if isinstance(cause, KafkaException) and (why := _WHY_NOT_EMPTIED.get(cause.args[0].name())):
+            if isinstance(cause, KafkaException) and (why := _why_not_emptied(cluster, name, cause.args[0].name())):
                 raise InvalidError(f"The topic '{name}' cannot be emptied, because {why}.") from cause
             raise response
         if response.low_watermark < 0:  # librdkafka may report no error for a broker that did not respond
             raise RetryError(f"The leader of partition {name}-{place.partition} did not respond: run 'raylog doctor'.")
         starts[place.partition] = response.low_watermark
     return starts
+
+
+def _why_not_emptied(cluster: Cluster, name: str, error_name: str) -> str | None:
+    """Return the reason for a refusal of DeleteRecords, if it is known. The response carries only the error code."""
+    if error_name == "TOPIC_EXCEPTION":
+        return "it is internal and protected: only the cluster itself removes its records"
+    if error_name != "POLICY_VIOLATION":
+        return None
+    with suppress(RaylogError):  # the user may not be authorised to describe the settings
+        settings = {key: entry.value or "" for key, entry in settings_of(cluster, [name])[name].items()}
+        if settings.get(LINK) == PRIMARY_LINK:
+            return "this cluster is a read-only standby: empty the topic in the primary cluster"
+        if "delete" not in settings["cleanup.policy"]:
+            return "it is compacted: set its cleanup.policy to compact,delete first"
+    return None
 
 
 def add_partitions(cluster: Cluster, name: str, count: int) -> None:

@@ -7,6 +7,8 @@ from raylog.client.offsets import begin_and_end
 from raylog.client.topics import empty_topic
 from raylog.model.errors import InvalidError
 from tests.harness.cluster import PATIENCE_S
+from tests.harness.load import until
+from tests.harness.standby import OFTEN, ends
 
 
 @pytest.fixture
@@ -39,3 +41,13 @@ def test_a_compacted_or_missing_topic_is_refused_with_the_remedy(kafka, new_topi
     assert begin_and_end(kafka, [(topic, 0)]) == {(topic, 0): (0, 1)}
     with pytest.raises(InvalidError, match="There is no topic 'nowhere'"):
         empty_topic(kafka, "nowhere")
+
+
+@pytest.mark.long
+def test_a_standby_cluster_refers_to_its_primary(make_cluster, make_topic, tmp_path):
+    primary = make_cluster(default_wal="object")
+    topic = make_topic(primary)()
+    standby = make_cluster(tmp_path / "standby", follow=primary.store_url, limits=OFTEN, seed=2)
+    until(lambda: topic in ends(standby), "the standby has the topic")
+    with pytest.raises(InvalidError, match="because this cluster is a read-only standby"):
+        empty_topic(Cluster(bootstrap=standby.bootstrap, timeout_s=PATIENCE_S), topic)
