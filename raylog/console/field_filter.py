@@ -1,4 +1,4 @@
-"""Parses and applies filters on the fields of keys and values, such as ``value.total > 10 and key = ann``.
+"""Parses and applies filters on records, such as ``value.total > 10 and key = ann and headers.source = web``.
 
 A filter is only ever compared with records, never evaluated as code. Numbers are compared as decimals, so 64-bit
 integers are exact.
@@ -7,10 +7,10 @@ integers are exact.
 import json
 import operator
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from decimal import Decimal
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, Literal, NamedTuple
 
 from raylog.client.decoding import Part
 from raylog.model.errors import InvalidError
@@ -39,19 +39,34 @@ _JSON: Final = json.JSONDecoder(parse_int=Decimal, parse_float=Decimal)
 class Condition(NamedTuple):
     """A comparison of one field with a literal."""
 
-    part: Part
+    part: Part | Literal["record"]
+    """``record`` is the record's offset or one of its headers, unless the value has a field with that path."""
     path: tuple[str | int, ...]
     """The field names and list indexes that lead to the field."""
     operator: str
     literal: str
     is_quoted: bool
 
+    def is_field_of(self, document: object) -> bool:
+        """Return whether a parsed key or value has the field, even if it is null."""
+        return any(isinstance(each, dict) and self.path[-1] in each for each in _fields_at(document, self.path[:-1]))
+
     def holds_for(self, document: object) -> bool:
         """Return whether the condition holds for a key or value that ``document_of`` has parsed.
 
         A list satisfies it if any item does, and a missing field counts as null. ``!=`` is the negation of ``=``.
         """
-        fields = _fields_at(document, self.path)
+        return self._holds_for_any(_fields_at(document, self.path))
+
+    def holds_for_record(self, offset: int, headers: Iterable[tuple[str, bytes | None]]) -> bool:
+        """Return whether the condition holds for a record's offset or headers. A repeated header counts as a list."""
+        if self.path == ("offset",):
+            return self._holds_for_any([Decimal(offset)])
+        wanted = ".".join(map(str, self.path[1:]))
+        fields = [field for name, data in headers if name == wanted for field in _header_fields(data)]
+        return self._holds_for_any(fields or [None])
+
+    def _holds_for_any(self, fields: list[object]) -> bool:
         if self.operator == "!=":
             return not any(self._compares("=", field) for field in fields)
         return any(self._compares(self.operator, field) for field in fields)
@@ -86,7 +101,7 @@ def parse_filter(text: str) -> tuple[Condition, ...]:
         path: list[str | int] = [int(index) if index else _text(name) for index, name in _STEP.findall(found["path"])]
         conditions.append(
             Condition(
-                part="key" if path[0] == "key" else "value",
+                part="key" if path[0] == "key" else "record" if _is_of_record(path) else "value",
                 path=tuple(path[1:] if path[0] in ("key", "value") else path),
                 operator=found["operator"].strip().lower(),
                 literal=_text(found["literal"]),
@@ -102,6 +117,23 @@ def document_of(text: str) -> object:
     with suppress(ValueError, ArithmeticError, RecursionError):
         return _JSON.decode(text)
     return text
+
+
+def _is_of_record(path: list[str | int]) -> bool:
+    is_header = path[0] == "headers" and len(path) > 1 and all(isinstance(step, str) for step in path)
+    return is_header or path == ["offset"]
+
+
+def _header_fields(data: bytes | None) -> list[object]:
+    """Return what a header's value can equal. Headers have no types, so ``true`` is both text and a Boolean. Binary
+    data equals nothing."""
+    if data is None:
+        return [None]
+    try:
+        text = data.decode()
+    except UnicodeDecodeError:
+        return [data]
+    return [text, text == "true"] if text in ("true", "false") else [text]
 
 
 def _text(token: str) -> str:

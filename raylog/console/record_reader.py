@@ -9,7 +9,7 @@ offset per partition, where the next page resumes.
 import codecs
 import re
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Set
 from contextlib import closing
 from dataclasses import dataclass, replace
 from itertools import islice
@@ -36,6 +36,8 @@ _PARTITION_BYTES_MAX: Final = 1 << 20
 _DESCRIBE_PRODUCERS: Final = 61
 _READ_COMMITTED: Final = 1
 _PARTS: Final[tuple[Part, ...]] = ("key", "value")
+_BINARY: Final = object()
+"""Stands for a key or value that is neither text nor decodable, and so satisfies no condition."""
 
 Bounds = Mapping[int, tuple[int, int]]
 """The start offset (inclusive) and end offset (exclusive) of each partition."""
@@ -115,6 +117,14 @@ class TopicReader:
     def read_one(self, partition: int, offset: int) -> Found | None:
         """Return the record at an offset, if it exists. Raises RaylogError."""
         return next((found for step in self.read({partition: (offset, offset + 1)}) for found in step.found), None)
+
+    def read_each(self, partition: int, offsets: Set[int]) -> Iterator[Found]:
+        """Yield those of the records at ``offsets`` that exist, skipping the gaps between them. Raises RaylogError."""
+        following, end = 0, max(offsets) + 1
+        for offset in sorted(offsets):
+            if offset >= following:
+                found, following = records_in(partition, self.fetch_batches(partition, offset), offset, end)
+                yield from (each for each in found if each.record.offset in offsets)
 
     def skip_gaps(self, bounds: Bounds, is_newest_first: bool) -> Bounds:
         """Return the offset ranges without any gap at the side from which they are read. Raises RaylogError."""
@@ -278,7 +288,7 @@ class Wanted:
     """The text to find in a record's key, value or headers, raw or decoded. Matching is case-insensitive for ASCII
     letters."""
     conditions: tuple[Condition, ...] = ()
-    """The conditions that the fields of the key and value must all satisfy."""
+    """The conditions that a record must all satisfy."""
     is_newest_first: bool = True
     count: int = 50
     bytes_max: int = SHORT_BYTES
@@ -321,13 +331,19 @@ class Wanted:
             if not any(each is not None and self._is_in(each) for each in contents):
                 return False
         documents: dict[Part, object] = {}
-        for part in {condition.part for condition in self.conditions}:
-            data = getattr(record, part)
-            text = decoded.get(part) or ("null" if data is None else _as_text(data, is_whole=True))
-            if text is None:
+        for condition in self.conditions:
+            part: Part = "key" if condition.part == "key" else "value"
+            if part not in documents:
+                data = getattr(record, part)
+                text = decoded.get(part) or ("null" if data is None else _as_text(data, is_whole=True))
+                documents[part] = _BINARY if text is None else document_of(text)
+            if condition.part == "record" and not condition.is_field_of(documents[part]):
+                holds = condition.holds_for_record(record.offset, record.headers)
+            else:
+                holds = documents[part] is not _BINARY and condition.holds_for(documents[part])
+            if not holds:
                 return False
-            documents[part] = document_of(text)
-        return all(condition.holds_for(documents[condition.part]) for condition in self.conditions)
+        return True
 
     def _is_in(self, data: bytes) -> bool:
         return self.text.encode() in data or self.text.lower().encode() in data.lower()

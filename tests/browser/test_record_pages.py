@@ -1,16 +1,20 @@
-"""Transaction marks, field filters, producing with a schema, escapes and pending dead letters."""
+"""Transaction marks, filters, producing, downloads, emptying a topic, escapes and pending dead letters."""
 
+import asyncio
 import json
+import zlib
 from urllib.parse import quote
 
 import pytest
+from confluent_kafka import Producer
 
 from tests.browser.chromium import DESKTOP, PHONE, started
-from tests.browser.test_console_pages import NAMELESS, _press, _type
+from tests.browser.test_console_pages import HOSTILE, NAMELESS, _press, _type
 from tests.browser.test_schema_pages import shows
 from tests.harness.built_in_registry import running_registry
 from tests.harness.console import Browser, running_console
 from tests.harness.console_groups import share_group_with_letters
+from tests.harness.load import until
 from tests.harness.offset_gaps import start_at
 from tests.harness.transactions import transactional
 
@@ -18,6 +22,8 @@ ID = 4611686018427387914
 ODD, ESCAPED = "a\u202eb\x1b[31m\n", r"a\u202eb\u001b[31m\u000a"
 FIELDS = [{"name": "id", "type": "long"}, {"name": "note", "type": "string"}]
 TAGS = "[...document.querySelectorAll('.transaction-tag')].map((tag) => tag.textContent).join()"
+PLACES = "[...document.querySelectorAll('.record .place')].map((place) => place.textContent).join()"
+CHOICE = "document.querySelector('[name=partition]')"
 
 
 @pytest.fixture(scope="module")
@@ -171,3 +177,105 @@ async def test_offsets_beyond_the_precision_of_a_number_stay_exact(cluster, addr
         await shows(page, ".transaction-tag", "Aborted")
         await check(page, "high-offsets")
         await shows(await browser.open(f"{address}/topics/old"), "main", f"{offset:,}")
+
+
+def fill(cluster, topic, count, **settings):
+    """Create a topic in which every second record has the header source=web."""
+    assert not cluster.create_topic(topic, 1, settings).error_code
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "enable.idempotence": True})
+    for number in range(count):
+        value = json.dumps({"number": number, "text": HOSTILE * 30})
+        producer.produce(topic, value, key=str(number), headers={"source": "app" if number % 2 else "web"})
+    assert producer.flush(30) == 0
+
+
+async def apply_filter(page, where):
+    await _type(page, ".where input", where)
+    await page.run("document.querySelector('.where input').blur()")
+
+
+@pytest.mark.parametrize("size", [DESKTOP, PHONE])
+async def test_a_record_goes_where_the_dialog_says(cluster, address, tmp_path, check, size):
+    assert not cluster.create_topic("keys", 7, {}).error_code
+    choices = [("CRC32", zlib.crc32(b"ann") % 7), ("Murmur2", 0), ("Partition 0", 0)]
+    async with started(tmp_path / "browser") as browser:
+        page = await browser.open(f"{address}/records/keys", size=size)
+        await shows(page, ".below", "No records found.")
+        for index, (text, partition) in enumerate(choices):
+            await _press(page, "Produce a record")
+            await shows(page, "dialog", "Partition 6")
+            if index:
+                await page.run(f"{CHOICE}.selectedIndex = {index}")
+            assert text in await page.run(f"{CHOICE}.value")
+            await _type(page, "dialog input", "ann")
+            await _type(page, "dialog textarea", text)
+            await check(page, f"placement-{size[0]}-{index}")
+            await submit(page)
+            await shows(page, ".record .value-text", text)
+            assert (await page.run(PLACES)).startswith(f"{partition}:")
+
+
+async def test_records_are_filtered_by_header_and_offset_and_downloaded(cluster, address, tmp_path, check):
+    fill(cluster, "events", 1300)
+
+    async def download(name, limit):
+        folder = tmp_path / name
+        await browser.ask("Browser.setDownloadBehavior", behavior="allow", downloadPath=str(folder))
+        await _press(page, "Download results")
+        await _type(page, "dialog input", str(limit))
+        await check(page, "download")
+        await submit(page)
+        path = folder / "events.jsonl"
+        text = await asyncio.to_thread(until, lambda: path.exists() and path.read_text(), "the download")
+        return [json.loads(line) for line in text.splitlines()]
+
+    async with started(tmp_path / "browser") as browser:
+        page = await browser.open(f"{address}/records/events")
+        await shows(page, ".records", "0:1299")
+        await apply_filter(page, "offset = 5")
+        await page.wait_for(f"{PLACES} === '0:5'")
+        await apply_filter(page, "headers.source = web and offset < 5")
+        await page.wait_for(f"{PLACES} === '0:4,0:2,0:0'")
+        await check(page, "header-filter")
+
+        await apply_filter(page, "headers.source = web")
+        lines = await download("all", 10_000)
+        assert [json.loads(line["value"]) for line in lines] == [
+            {"number": number, "text": HOSTILE * 30} for number in range(1298, -1, -2)
+        ]
+        await shows(page, "body", "Downloaded 650 records")
+        assert await download("some", 510) == lines[:510]
+        await shows(page, "body", "Downloaded 510 records, which is the maximum. More may match.")
+
+        for where, message in (("headers.source = none", "nothing to download"), ("offset =", "filter is invalid")):
+            await apply_filter(page, where)
+            await _press(page, "Download results")
+            await submit(page)
+            await shows(page, "dialog .trouble", message)
+            await _press(page, "Cancel")
+            await page.wait_for("!document.querySelector('dialog')")
+
+
+async def test_a_topic_is_emptied_only_after_its_name_is_typed(cluster, address, tmp_path, check):
+    fill(cluster, "events", 3)
+    fill(cluster, "state", 3, **{"cleanup.policy": "compact"})
+
+    async def begin(topic):
+        page = await browser.open(f"{address}/topics/{topic}")
+        await shows(page, ".figures", "3records")
+        await _press(page, "Empty")
+        await _type(page, "dialog input", "other")
+        assert not await page.run("document.querySelector('dialog form').checkValidity()")
+        await _type(page, "dialog input", topic)
+        await submit(page)
+        return page
+
+    async with started(tmp_path / "browser") as browser:
+        page = await begin("state")
+        await shows(page, "dialog .trouble", "cannot be emptied, because it is compacted")
+        await check(page, "empty-compacted")
+        page = await begin("events")
+        await shows(page, ".note", "Emptied topic events")
+        await shows(page, ".figures", "0records")
+        await check(page, "emptied")
+        await shows(await browser.open(f"{address}/records/events"), ".below", "No records found.")

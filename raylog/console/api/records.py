@@ -1,4 +1,4 @@
-"""The API of the records page: browsing, searching and producing a topic's records.
+"""The API of the records page: browsing, searching, downloading and producing a topic's records.
 
 The modules that decode records use a lot of memory, so they are imported on first use.
 """
@@ -6,12 +6,13 @@ The modules that decode records use a lot of memory, so they are imported on fir
 import base64
 import binascii
 from collections.abc import Callable, Collection, Iterator
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from confluent_kafka import KafkaException, Message
 
-from raylog.client.cluster import check_partition
+from raylog.client.cluster import Cluster, check_partition
 from raylog.client.decoding import Part
 from raylog.client.offsets import begin_and_end, list_offsets
 from raylog.client.schemas import SchemasTopic
@@ -28,13 +29,15 @@ PAGE = Page(name="records", title="Records", order=30)
 _RECORDS_MAX: Final = 500
 _WHOLE_BYTES: Final = 1 << 30
 _ANY: Final = -1
+_PARTITIONERS: Final = ("consistent_random", "murmur2_random")
+"""librdkafka's names for its default partitioner, and for the one that hashes keys as Java clients do."""
 
 
 @handles("GET", "/records/{topic}")
 def records(request: ApiRequest) -> Iterator[Any]:
     """Stream one page of the topic's records that match the search, as they are found.
 
-    The ``text`` parameter is the text to find, and ``where`` is a filter on fields.
+    The ``text`` parameter is the text to find, and ``where`` is a filter on fields, headers and offsets.
 
     To get the next page, the browser passes the previous page's cursor in the ``at`` parameter.
 
@@ -53,6 +56,20 @@ def records(request: ApiRequest) -> Iterator[Any]:
             yield from (part | {"records": [decoder.decode(row)]} for row in part["records"])
         else:
             yield part | {"records": [decoder.decode(row) for row in part["records"]]}
+
+
+@handles("GET", "/records/{topic}/lines")
+def lines(request: ApiRequest) -> Iterator[Any]:
+    """Stream one page of a search's results for a download, as complete records in ``lines`` of JSON. The parameters
+    and the ``next`` cursor are those of ``records``."""
+    from raylog.console.record_lines import RecordLines
+
+    reader = _reader(request)
+    formatter = RecordLines(request.cluster, request.names["topic"], reader)
+    for part in _search(request, reader):
+        _add_transaction_states(reader, part["records"])
+        yield from ({"lines": chunk} for chunk in formatter.chunks_of(part["records"]))
+        yield {"lines": [], "next": part.get("next")}
 
 
 def _search(request: ApiRequest, reader: "TopicReader") -> Iterator[dict[str, Any]]:
@@ -151,6 +168,12 @@ def partitions(request: ApiRequest) -> Any:
     return sorted(_reader(request).partitions)
 
 
+@handles("GET", "/records/{topic}/partitioners")
+def partitioners(request: ApiRequest) -> Any:
+    """Return the partitioner that applies by default, which ``-X partitioner`` can set, and those to choose from."""
+    return {"default": request.cluster.properties.get("partitioner", _PARTITIONERS[0]), "choices": _PARTITIONERS}
+
+
 @handles("GET", "/records/{topic}/{partition}/{offset}")
 def record(request: ApiRequest) -> Any:
     """Return one record in full."""
@@ -172,16 +195,20 @@ def record(request: ApiRequest) -> Any:
 
 @handles("POST", "/records/{topic}")
 def write(request: ApiRequest) -> Any:
-    """Produce a record, and return its partition and offset."""
-
+    """Produce a record, and return its partition and offset. Without a ``partition``, the ``partitioner`` or the
+    console's default chooses one."""
     topic, partition = request.names["topic"], request.body.get("partition")
-    request.cluster.metadata(topic)
+    numbers = request.cluster.metadata(topic).topics[topic].partitions
+    if not isinstance(partition, int):
+        partition = _ANY
+    if partition != _ANY:
+        check_partition(topic, partition, numbers)
     headers = request.body.get("headers") or []
     if not isinstance(headers, list) or not all(isinstance(pair, list) and len(pair) == 2 for pair in headers):
         raise InvalidError("'headers' must be a list of [name, value] pairs.")
     key, value = _content(request, "key"), _content(request, "value")
     deliveries: list[tuple[Any, Message]] = []
-    producer = request.cluster.producer(
+    producer = _with_partitioner(request).producer(
         {"enable.idempotence": True, "message.timeout.ms": int(request.cluster.timeout_s * 1000)}
     )
     with request.cluster.errors(f"Topic '{topic}'"):
@@ -190,7 +217,7 @@ def write(request: ApiRequest) -> Any:
             key=key,
             value=value,
             headers=[(str(name), _bytes(value)) for name, value in headers],
-            partition=partition if isinstance(partition, int) else _ANY,
+            partition=partition,
             on_delivery=lambda error, message: deliveries.append((error, message)),
         )
         producer.flush(request.cluster.timeout_s + 5)
@@ -200,6 +227,16 @@ def write(request: ApiRequest) -> Any:
     if error is not None:
         raise request.cluster.translate_error(error, f"Topic '{topic}'") from KafkaException(error)
     return {"partition": message.partition(), "offset": message.offset()}
+
+
+def _with_partitioner(request: ApiRequest) -> Cluster:
+    """Return the user's client with the request's ``partitioner``, which overrides the console's own properties."""
+    chosen = request.body.get("partitioner")
+    if chosen is None:
+        return request.cluster
+    if chosen not in _PARTITIONERS:
+        raise InvalidError(f"Unknown partitioner '{chosen}': use {' or '.join(_PARTITIONERS)}.")
+    return replace(request.cluster, properties={**request.cluster.properties, "partitioner": chosen})
 
 
 def _content(request: ApiRequest, part: Part) -> bytes | None:

@@ -15,6 +15,7 @@ from raylog.client.topics import (
     create_topics,
     delete_topics,
     describe_topic,
+    empty_topic,
     overrides_of,
 )
 from raylog.console.api.cost import NO_SIZES, costs_of_topics, sizes_of
@@ -172,6 +173,15 @@ def enlarge(request: ApiRequest) -> Any:
     add_partitions(request.cluster, request.names["topic"], count)
     request.cache.invalidate(f"topic {request.names['topic']}", "metadata")
     return {"partitions": count}
+
+
+@handles("DELETE", "/topics/{topic}/records")
+def empty(request: ApiRequest) -> Any:
+    """Delete all of a topic's records, and return each partition's new start offset."""
+    name = request.names["topic"]
+    starts = empty_topic(request.cluster, name)
+    request.cache.invalidate(f"topic {name}")
+    return {"partitions": [{"partition": number, "begin": begin} for number, begin in starts.items()]}
 
 
 @handles("DELETE", "/topics/{topic}")

@@ -46,6 +46,55 @@ def test_conditions(holds: str, fails: str) -> None:
     assert not matches(fails)
 
 
+HEADERS = (
+    *(("source", b"web"), ("via", b"a"), ("via", b"b"), ("trace.id", b"7")),
+    *(("retry", b"true"), ("raw", b"\xff"), ("none", None)),
+)
+
+
+def record_matches(where: str, value: bytes | None) -> bool:
+    found = [Found(0, Record(value=value, offset=2**62 + 5, headers=HEADERS))]
+    return bool(Wanted(conditions=parse_filter(where)).select_matches(1, found).rows)
+
+
+@pytest.mark.parametrize("value", [VALUE, None, b"\xff", b'{"headers": {"other": 1}}'])
+@pytest.mark.parametrize(
+    ("holds", "fails"),
+    [
+        (f"offset = {2**62 + 5}", f"offset = {2**62 + 4}"),
+        ("offset > 5 and headers.source = web", "offset < 5 and headers.source = web"),
+        ("headers.source contains WE", "headers.Source = web"),
+        ("headers.via = b", "headers.via != a"),
+        ('headers.trace.id > 6 and headers."trace.id" = 7', "headers.trace = 7"),
+        ('headers.retry = true and headers.retry = "true"', "headers.retry = false"),
+        ("headers.raw != null", "headers.raw contains x"),
+        ("headers.none = null and headers.missing = null", "headers.source = null"),
+        ("headers.source != app", "value.headers.source = web"),
+        ("offset != null", "value.offset != null"),
+    ],
+)
+def test_conditions_on_the_offset_and_headers(holds: str, fails: str, value: bytes | None) -> None:
+    assert record_matches(holds, value)
+    assert not record_matches(fails, value)
+
+
+@pytest.mark.parametrize(
+    ("value", "holds", "fails"),
+    [
+        (b'{"offset": 3}', "offset = 3", "offset > 3"),
+        (b'{"offset": null}', "offset = null", "offset > 3"),
+        (b'[{"offset": 3}, {}]', "offset = 3", "offset > 3"),
+        (b'{"offset": {"line": 3}}', "offset.line = 3", "offset > 3"),
+        (b'{"headers": {"source": "app"}}', "headers.source = app", "headers.source = web"),
+        (b'{"headers": [{"source": "app"}]}', "headers[0].source = app", "headers.source = web"),
+        (b'{"headers": "web"}', "headers = web", "headers = null"),
+    ],
+)
+def test_a_values_own_field_takes_precedence(value: bytes, holds: str, fails: str) -> None:
+    assert record_matches(holds, value)
+    assert not record_matches(fails, value)
+
+
 def test_values_that_are_not_json_objects() -> None:
     assert matches("value = null", None)
     assert matches("value contains 1e9", b"1e99999999999999999999999")

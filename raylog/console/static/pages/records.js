@@ -1,9 +1,10 @@
-// The records page: browse, search, tail and produce a topic's records.
+// The records page: browse, search, tail, download and produce a topic's records.
 
 import { nameField, saveInUrl, search, segments } from "../lib/controls.js";
 import { fill, h, link, to, unseen } from "../lib/dom.js";
 import { bytes, timestamp } from "../lib/format.js";
 import { table } from "../lib/table.js";
+import { downloadResults } from "./records/download.js";
 import { RecordList } from "./records/list.js";
 import { write } from "./records/write.js";
 
@@ -34,9 +35,10 @@ export async function show(view) {
   });
   view.show({ title: topic, above: link("/records", "Records"), beside: [
     h("a", { class: "button", href: to("topics", topic) }, "Topic"),
+    h("button", { type: "button", onclick: () => downloadResults(view, topic, filters) }, "Download results"),
     h("button", { type: "button", class: "primary", onclick: async ({ currentTarget: button }) => {
       button.disabled = true;  // the dialog opens only once the subjects have been loaded
-      await write(view, topic, () => records.begin());
+      await write(view, topic, () => records.begin()).catch((error) => view.signal.aborted || view.showError(error));
       button.disabled = false;
       button.focus();
     } }, "Produce a record"),
@@ -53,8 +55,9 @@ export async function show(view) {
 
 /** Create the filter on fields. It applies on Enter, because a half-typed filter is invalid. */
 function fieldFilter(filters, change) {
-  const input = nameField({ placeholder: "Filter by field: value.user.id = 42", value: filters.where,
-    title: "Compare fields with =, !=, <, <=, >, >= or contains, and join conditions with 'and'. Press Enter to apply.",
+  const input = nameField({ placeholder: "Filter: value.user.id = 42 and headers.source = web", value: filters.where,
+    title: "Compare fields, headers.NAME or offset with =, !=, <, <=, >, >= or contains, and join conditions with 'and'. "
+      + "Press Enter to apply.",
     onchange: () => change({ where: input.value.trim() }) });
   return h("label", { class: "search where" }, unseen("Filter by field"), input);
 }

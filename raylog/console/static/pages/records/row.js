@@ -4,10 +4,10 @@ import { bytesOf, isJson, plain, preview, whole } from "../../lib/content.js";
 import { segments } from "../../lib/controls.js";
 import { copy } from "../../lib/dialog.js";
 import { fill, h } from "../../lib/dom.js";
+import { save } from "../../lib/files.js";
 import { bytes, timestamp, number } from "../../lib/format.js";
 import { SCHEMA_TYPES } from "../../lib/schemas.js";
 
-const KEPT_MS = 10000;
 /** The tag and the explanation for each state of a record's transaction. Committed records are not marked. */
 const TRANSACTIONS = new Map([
   ["aborted", ["Aborted", "This record's transaction was aborted. Consumers with read_committed skip the record."]],
@@ -89,7 +89,5 @@ function all(record) {
 
 function download({ partition, offset, value }) {
   const kind = isJson(value) ? "json" : value?.text === undefined ? "bin" : "txt";
-  const address = URL.createObjectURL(new Blob([bytesOf(value)]));
-  h("a", { href: address, download: `record-${partition}-${offset}.${kind}` }).click();
-  setTimeout(() => URL.revokeObjectURL(address), KEPT_MS);
+  save(`record-${partition}-${offset}.${kind}`, [bytesOf(value)]);
 }

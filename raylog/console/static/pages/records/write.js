@@ -5,9 +5,20 @@ import { fill, h, to } from "../../lib/dom.js";
 import { number } from "../../lib/format.js";
 import { SCHEMA_TYPES } from "../../lib/schemas.js";
 
+/** The hash of each of librdkafka's partitioners, without the suffix "_random", and the clients that share it. */
+const HASHES = new Map([
+  ["consistent", "CRC32 hash of the key, as in librdkafka and raylog produce"],
+  ["murmur2", "Murmur2 hash of the key, as in Java and write_topic"],
+  ["fnv1a", "FNV-1a hash of the key, as in Sarama"],
+  ["random", "Random, whatever the key"],
+]);
+
 export async function write(view, topic, written) {
-  const known = await view.request("GET", to("records", topic, "subjects")).catch((error) => ({ subjects: [], error }));
+  const get = (name) => view.request("GET", to("records", topic, name));
+  const [known, partitions, partitioners] = await Promise.all([
+    get("subjects").catch((error) => ({ subjects: [], error })), get("partitions"), get("partitioners")]);
   if (view.signal.aborted) return;
+  const placement = placementChoice(partitions, partitioners);
   const keySchema = schemaChoice(view, topic, "key", known);
   const valueSchema = schemaChoice(view, topic, "value", known);
   const key = h("input", { placeholder: "none", spellcheck: "false", autocomplete: "off" });
@@ -18,16 +29,33 @@ export async function write(view, topic, written) {
     key: key.value ? keySchema.content(key.value) : null,
     value: isDeletion.checked ? null : valueSchema.content(value.value),
     headers: headers.value.split("\n").filter(Boolean).map(pair),
+    ...placement.fields(),
   });
   const done = await dialog({ title: "Produce a record", action: "Produce",
     body: [known.error && h("p", { class: "soft" }, `Records are produced without a schema. ${known.error.message}`),
       h("label", {}, "Key", key), keySchema.element, h("label", {}, "Value", value), valueSchema.element,
       h("label", { class: "check" }, isDeletion, "Tombstone (null value): deletes the key in a compacted topic"),
-      h("label", {}, "Headers", headers)],
+      h("label", {}, "Headers", headers), placement.element],
     send: () => view.request("POST", to("records", topic), { body: record() }) });
   if (!done) return;
   note(`Written to partition ${done.partition} at offset ${number(done.offset)}`);
   written();
+}
+
+/** Create the control that selects a partitioner or a partition. `fields` returns the choice for the API. */
+function placementChoice(partitions, partitioners) {
+  const describe = (name) => HASHES.get(name.replace("_random", "")) ?? name;
+  const own = describe(partitioners.default);
+  const choices = [[own, {}],
+    ...partitioners.choices.map((partitioner) => [describe(partitioner), { partitioner }]).filter(([text]) => text !== own),
+    ...partitions.map((partition) => [`Partition ${partition}`, { partition }])];
+  const select = h("select", { name: "partition" });
+  for (const [text] of choices) select.append(h("option", {}, text));
+  return {
+    element: h("div", {}, h("label", {}, "Partition", select),
+      h("span", { class: "faint small" }, "Use the same hash as the topic's producers, or a tombstone can miss its key.")),
+    fields: () => choices[select.selectedIndex][1],
+  };
 }
 
 /** Create the controls that select a subject for the key or the value. `content` converts typed text for the API. */

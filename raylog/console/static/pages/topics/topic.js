@@ -25,6 +25,9 @@ export function showTopic(view, name) {
     h("button", { type: "button", onclick: async () => {
       if (found && (await addPartitions(view, path, found.partitions.length))) refresh();
     } }, "Add partitions"),
+    h("button", { type: "button", onclick: async () => {
+      if (found && (await empty(view, path, found))) refresh();
+    } }, "Empty"),
     h("button", { type: "button", onclick: () => erase(view, path, name) }, "Delete"),
   ] }, figures, all);
 
@@ -55,6 +58,17 @@ function readers(rows) {
     { title: "Group", cell: (row) => h("span", { class: "breaks" }, link(to("groups", row.group), row.group)) },
     { title: "Lag", number: true, cell: behind },
   ] });
+}
+
+async function empty(view, path, { name, configs }) {
+  const emptied = await confirmDeletion({ title: "Empty this topic?", name, action: "Empty topic",
+    text: ["All records in all partitions are deleted, including those that consumers have not read yet. The topic keeps ",
+      "its settings, and new records continue from the current offsets. For a short time, ",
+      h("code", {}, "raylog topics restore --at"), " can copy the records into another topic.",
+      configs["raylog.link"] && h("strong", {}, " This topic is linked, so the records are also deleted in its source cluster.")],
+    send: () => view.request("DELETE", `${path}/records`) });
+  if (emptied) note(`Emptied topic ${name}`);
+  return emptied;
 }
 
 async function erase(view, path, name) {
