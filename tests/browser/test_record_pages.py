@@ -8,6 +8,7 @@ from urllib.parse import quote
 import pytest
 from confluent_kafka import Producer
 
+from raylog.cli.main import run
 from tests.browser.chromium import DESKTOP, PHONE, started
 from tests.browser.test_console_pages import HOSTILE, NAMELESS, _press, _type
 from tests.browser.test_schema_pages import shows
@@ -47,6 +48,9 @@ def check(request):
         if folder := request.config.getoption("--screenshots"):
             (folder / f"records-{name}.png").write_bytes(await page.picture(is_whole=False))
         assert await page.run("document.documentElement.scrollWidth - innerWidth") <= 0
+        assert await page.run(
+            "[...document.querySelectorAll('dialog')].every((it) => it.scrollWidth <= it.clientWidth)"
+        )
         assert "\u202e" not in await page.run("document.title + document.body.innerText")
         assert await page.run(NAMELESS) == []
         assert [error for error in page.errors if "400 (Bad Request)" not in error] == []
@@ -264,6 +268,7 @@ async def test_a_topic_is_emptied_only_after_its_name_is_typed(cluster, address,
         page = await browser.open(f"{address}/topics/{topic}")
         await shows(page, ".figures", "3records")
         await _press(page, "Empty")
+        assert "source cluster" not in await page.run("document.querySelector('dialog').textContent")
         await _type(page, "dialog input", "other")
         assert not await page.run("document.querySelector('dialog form').checkValidity()")
         await _type(page, "dialog input", topic)
@@ -279,3 +284,15 @@ async def test_a_topic_is_emptied_only_after_its_name_is_typed(cluster, address,
         await shows(page, ".figures", "0records")
         await check(page, "emptied")
         await shows(await browser.open(f"{address}/records/events"), ".below", "No records found.")
+
+
+async def test_emptying_a_linked_topic_warns_about_its_source(cluster, address, make_cluster, tmp_path):
+    source = make_cluster(tmp_path / "source", seed=2)
+    fill(source, "events", 3)
+    words = ["link", "create", "old", "--from", source.bootstrap, "--topics", "events", "-b", cluster.bootstrap]
+    assert await asyncio.to_thread(run, words) == 0
+    async with started(tmp_path / "browser") as browser:
+        page = await browser.open(f"{address}/topics/events")
+        await shows(page, ".figures", "3records")
+        await _press(page, "Empty")
+        await shows(page, "dialog", "also deleted in its source cluster")

@@ -53,7 +53,7 @@ function placementChoice(partitions, partitioners) {
   for (const [text] of choices) select.append(h("option", {}, text));
   return {
     element: h("div", {}, h("label", {}, "Partition", select),
-      h("span", { class: "faint small" }, "Use the same hash as the topic's producers, or a tombstone can miss its key.")),
+      h("span", { class: "faint small" }, "Match the topic's producers, or a tombstone can miss its key.")),
     fields: () => choices[select.selectedIndex][1],
   };
 }

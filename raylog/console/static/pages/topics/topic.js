@@ -10,6 +10,8 @@ import { showSettings } from "./settings.js";
 
 const REFRESH_S = 5;
 const GROUPS_EVERY_S = 15;
+/** The link of a standby cluster's topics, which does not forward deletions. */
+const STANDBY_LINK = "@parent";
 
 export function showTopic(view, name) {
   const path = to("topics", name);
@@ -61,11 +63,12 @@ function readers(rows) {
 }
 
 async function empty(view, path, { name, configs }) {
+  const isLinked = Boolean(configs["raylog.link"]) && configs["raylog.link"] !== STANDBY_LINK;
   const emptied = await confirmDeletion({ title: "Empty this topic?", name, action: "Empty topic",
     text: ["All records in all partitions are deleted, including those that consumers have not read yet. The topic keeps ",
       "its settings, and new records continue from the current offsets. For a short time, ",
       h("code", {}, "raylog topics restore --at"), " can copy the records into another topic.",
-      configs["raylog.link"] && h("strong", {}, " This topic is linked, so the records are also deleted in its source cluster.")],
+      isLinked && h("strong", {}, " This topic is linked, so the records are also deleted in its source cluster.")],
     send: () => view.request("DELETE", `${path}/records`) });
   if (emptied) note(`Emptied topic ${name}`);
   return emptied;
