@@ -3,19 +3,17 @@
 A search keeps only the start of each key and value, so the matching records are fetched again in full.
 """
 
-import base64
-import json
 from collections import defaultdict
 from collections.abc import Iterator
 from typing import Any, Final
 
 from raylog.client.connection import Servers
-from raylog.client.decoding import Part, RecordDecoder
+from raylog.client.decoding import RecordDecoder
+from raylog.client.record_json import content_fields, encode_line
 from raylog.console.record_reader import Found, Row, TopicReader
 
 _CHUNK_BYTES: Final = 4 << 20
 """Roughly how many bytes of complete records are held in memory at a time."""
-_PARTS: Final[tuple[Part, ...]] = ("key", "value")
 
 
 class RecordLines:
@@ -59,19 +57,8 @@ class RecordLines:
             "timestamp": record.timestamp_ms,
         }
         if found.is_broken:  # a null value would look like a tombstone
-            return json.dumps(line | {"is_broken": True})
-        line |= _text_or_base64("key", record.key) | _text_or_base64("value", record.value)
-        line["headers"] = [{"name": name, **_text_or_base64("value", value)} for name, value in record.headers]
-        for part in _PARTS:
-            if decoded := self._decoder.decode(part, getattr(record, part), record.headers):
-                line |= {f"{part}_schema_id": decoded.schema_id, f"{part}_decoded": json.loads(decoded.json)}
+            return encode_line(line | {"is_broken": True}).decode()
+        line |= content_fields(record.key, record.value, record.headers, self._decoder)
         if transaction:
             line["transaction"] = transaction
-        return json.dumps(line, ensure_ascii=False).encode(errors="backslashreplace").decode()
-
-
-def _text_or_base64(name: str, data: bytes | None) -> dict[str, str | None]:
-    try:
-        return {name: None if data is None else data.decode()}
-    except UnicodeDecodeError:
-        return {f"{name}_base64": base64.b64encode(data or b"").decode()}
+        return encode_line(line).decode()

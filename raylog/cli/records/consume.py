@@ -5,15 +5,13 @@ committed only after its record has been printed. Records of aborted and open tr
 user asks for committed records, and their number is reported on standard error.
 """
 
-import base64
-import json
 import re
 import sys
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Annotated, TypeAlias, cast, get_args
+from typing import TYPE_CHECKING, Annotated, TypeAlias, cast
 
 import typer
 
@@ -23,6 +21,7 @@ from raylog.cli.records.uncommitted_report import UncommittedReport
 from raylog.client.cluster import Cluster, check_partition, is_transient_error, or_raise
 from raylog.client.decoding import Decoded, Part, RecordDecoder
 from raylog.client.offsets import begin_and_end, list_offsets
+from raylog.client.record_json import content_fields, encode_line
 from raylog.client.times import time_resembling
 from raylog.model.errors import InvalidError, RaylogError
 from raylog.model.runtime.clock import SystemClock
@@ -105,37 +104,17 @@ def _length(content: bytes | None) -> bytes:
 
 
 def json_line(message: "Message", decoder: RecordDecoder | None = None) -> bytes:
-    """Return the record as one line of JSON.
-
-    A key or value that is not valid UTF-8 is encoded in base64, under the name ``key_base64`` or ``value_base64``.
-    One with a registered schema also appears as ``key_decoded`` or ``value_decoded``, with its schema's id.
-    """
-    record = {
+    place = {
         "topic": message.topic(),
         "partition": message.partition(),
         "offset": message.offset(),
         "timestamp": message.timestamp()[1],
-        **_text_or_base64("key", message.key()),
-        **_text_or_base64("value", message.value()),
-        "headers": [{"name": name, **_text_or_base64("value", content)} for name, content in _headers(message)],
     }
-    for part in get_args(Part):
-        if decoder is not None and (found := _decoded(decoder, part, message)):
-            record |= {f"{part}_schema_id": found.schema_id, f"{part}_decoded": json.loads(found.json)}
-    return json.dumps(record, ensure_ascii=False).encode(errors="backslashreplace") + b"\n"
+    return encode_line(place | content_fields(message.key(), message.value(), _headers(message), decoder)) + b"\n"
 
 
 def _headers(message: "Message") -> list[tuple[str, bytes | None]]:
     return cast("list[tuple[str, bytes | None]]", message.headers() or [])
-
-
-def _text_or_base64(name: str, content: bytes | None) -> dict[str, str | None]:
-    if content is None:
-        return {name: None}
-    try:
-        return {name: content.decode()}
-    except UnicodeDecodeError:
-        return {f"{name}_base64": base64.b64encode(content).decode()}
 
 
 def _offset(text: str) -> int:
