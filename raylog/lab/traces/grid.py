@@ -123,10 +123,6 @@ def _rounded_ms(step_ms: int) -> int:
     return round(step_ms, -3) if step_ms > 5000 else step_ms
 
 
-def _fillable_steps_max(step_ms: int) -> float:
-    return max(_GAP_STEPS_MAX, _GAP_MS_MAX / step_ms)
-
-
 def has_one_total_per_step(samples: Samples, step_ms: int) -> bool:
     """Return whether totals come at regular times, so that each covers one step and a rare missing one is a gap."""
     elapsed_ms = samples.ms - samples.ms.min()
@@ -135,16 +131,15 @@ def has_one_total_per_step(samples: Samples, step_ms: int) -> bool:
     return bool(np.mean(advances == 1) >= (1 if (elapsed_ms % step_ms).any() else 0.9))
 
 
-def step_around_gaps_ms(samples: Samples, gaps: str | None) -> int | None:
-    """Return the step of periodic totals with gaps to fill, even if rows are late, or None for other totals."""
-    if gaps == "zero" or (repeated_share(samples) and not repeats_are_copies(samples)):
+def step_around_gaps_ms(samples: Samples) -> int | None:
+    """Return the step of periodic totals with gaps, even if rows are late, or None for other totals."""
+    if repeated_share(samples) and not repeats_are_copies(samples):
         return None
     intervals = _intervals_ms(samples)
     steps = np.rint(intervals / np.median(intervals))
     if steps.min() < 1 or not 0.9 <= np.mean(steps == 1) < 1:
         return None
-    step_ms = _rounded_ms(round(intervals[steps == 1].mean()))  # unlike the median, the mean cancels out the delays
-    return step_ms if gaps == "interpolate" or steps.max() - 1 <= _fillable_steps_max(step_ms) else None
+    return _rounded_ms(round(intervals[steps == 1].mean()))  # unlike the median, the mean cancels out the delays
 
 
 def log_step_ms(samples: Samples, step_ms: int) -> int:
@@ -196,7 +191,7 @@ def totals_on_grid(
     if gaps != "zero" and len(intervals) and intervals.max() >= 2 * max(step_ms, np.median(intervals)):
         notes.warn(
             f"Pauses of up to {intervals.max() / 1000:,.10g} s between the totals were not filled in: if no rows are "
-            "missing, set trace.gaps=zero, and otherwise export rates or totals at regular times."
+            "missing, set trace.gaps=zero. To fill in totals that come at a fixed interval, set trace.gaps=interpolate."
         )
     return totals * (1000 / step_ms)
 
@@ -236,7 +231,7 @@ def on_grid(
         if missing := last - first + 1 - len(known):
             lengths = np.diff(steps, prepend=first - 1, append=last + 1) - 1
             filled, longest = filled + missing, max(longest, lengths.max())
-            if gaps is None and longest > _fillable_steps_max(step_ms):
+            if gaps is None and longest > max(_GAP_STEPS_MAX, _GAP_MS_MAX / step_ms):
                 raise TraceError(
                     f"{quoted(names[number])} has a gap of {longest * step_ms / 3_600_000:.1f} hours here: add --set "
                     "trace.gaps=interpolate or trace.gaps=zero.",

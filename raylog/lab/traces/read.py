@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 
 from raylog.lab.traces import cloudwatch, grid
 from raylog.lab.traces.cells import Cells
-from raylog.lab.traces.consumed import warn_of_consumed
+from raylog.lab.traces.consumed import warn_of_consumed, warn_of_extremes
 from raylog.lab.traces.files import Table, open_table
 from raylog.lab.traces.grid import Samples
 from raylog.lab.traces.keys import alternating, split_series
@@ -101,7 +101,9 @@ class _Reader:
         distinct, rates = _by_series(series, rates)
         if len(distinct) < len(series) - len(totals):
             self._note_added_series()
-        warn_of_consumed(self._measures(layout, heading, [n for at, n in enumerate(names) if at not in totals]), notes)
+        counted = [name for at, name in enumerate(names) if at not in totals]
+        warn_of_consumed(self._measures(layout, heading, counted), notes)
+        warn_of_extremes(counted, notes)
         return Trace(
             start_ms=start_ms,
             step_s=step_ms / 1000,
@@ -178,7 +180,7 @@ class _Reader:
         step_ms = grid.step_ms_of(samples, len(names))
         are_totals = {unit.period_s for unit in kind.units} == {PER_INTERVAL} and self._options.values != "counters"
         is_log = are_totals and not grid.has_one_total_per_step(samples, step_ms)
-        if is_log and (periodic_ms := grid.step_around_gaps_ms(samples, gaps)):
+        if is_log and gaps == "interpolate" and (periodic_ms := grid.step_around_gaps_ms(samples)):
             is_log, step_ms = False, periodic_ms
         has_repeats = are_totals and grid.repeated_share(samples) > 0.1
         has_copies = has_repeats and duplicates is None and grid.repeats_are_copies(samples)

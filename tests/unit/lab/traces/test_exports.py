@@ -157,18 +157,17 @@ def test_values_at_uneven_times_are_rates_by_default_with_a_warning(read, headin
     assert any("B/interval" in warning for warning in trace.warnings)
 
 
-@pytest.mark.parametrize("gaps", [None, "interpolate"])
 @pytest.mark.parametrize(
     "delays_s", [{}, {0: 1}, {3: 1}, {3: 10}, {20: 1}, dict(enumerate(np.random.default_rng(3).integers(15, size=30)))]
 )
-def test_an_outage_among_periodic_totals_is_filled_although_rows_are_late(read, gaps, delays_s):
+def test_an_outage_among_periodic_totals_is_filled_although_rows_are_late(read, delays_s):
     rows = [[at(n + delays_s.get(n, 0) / 60), 6000] for n in [*range(10), *range(20, 30)]]
-    trace = read([["time", "bytes"], *rows], unit="B/interval", gaps=gaps)
+    trace = read([["time", "bytes"], *rows], unit="B/interval", gaps="interpolate")
     assert trace.rates[:, 0] == pytest.approx(100, rel=0.02)
     assert trace.seconds == pytest.approx(1800, rel=0.02)
 
 
-@pytest.mark.parametrize(("outage", "gaps"), [(10, "zero"), (180, None)])
+@pytest.mark.parametrize(("outage", "gaps"), [(10, "zero"), (10, None), (180, None)])
 def test_late_totals_keep_their_bytes_if_their_outage_is_not_to_be_filled(read, outage, gaps):
     rows = [[at(n + (n == 3) / 60), 6000] for n in [*range(10), *range(10 + outage, 20 + outage)]]
     trace = read([["time", "bytes"], *rows], unit="B/interval", gaps=gaps)

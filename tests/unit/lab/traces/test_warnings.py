@@ -60,6 +60,21 @@ GUESSES = {
         "consumed.*'sent_bytes'",
         {"column": "received_bytes", **BYTES_S},
     ),
+    **{
+        f"{produced} beside {consumed}": (
+            table(f"{produced},{consumed}", "{a} B/s,{b} B/s"),
+            f"consumed.*'{consumed}'",
+            {"column": produced},
+        )
+        for produced, consumed in [
+            ("kafka-0 in", "kafka-0 out"),
+            ("Broker 1 Incoming", "Broker 1 Outgoing"),
+            ("In - orders", "Out - orders"),
+            ("eth0 rx", "eth0 tx"),
+            ("Request bytes", "Response bytes"),
+        ]
+    },
+    "extremes": (table("min,avg,max", "1 B/s,{a} B/s,{sum} B/s"), "statistics.*'min', 'max'", {"column": "avg"}),
     "only consumed": (table("topic,BytesOutPerSec", "a,6"), "consumed", {"column": "BytesOutPerSec"}),
     "consumed metric": (cloudwatch("BytesOutPerSec Average"), "consumed", {"column": "BytesOutPerSec"}),
     "maximum": (cloudwatch("BytesInPerSec Maximum"), "'Maximum' was read as the mean", {"column": "Maximum"}),
