@@ -99,9 +99,10 @@ def parse_filter(text: str) -> tuple[Condition, ...]:
                 "with =, !=, <, <=, >, >= or contains, and join them with 'and'."
             )
         path: list[str | int] = [int(index) if index else _text(name) for index, name in _STEP.findall(found["path"])]
+        is_of_record = _is_of_record(path, found["literal"])
         conditions.append(
             Condition(
-                part="key" if path[0] == "key" else "record" if _is_of_record(path) else "value",
+                part="key" if path[0] == "key" else "record" if is_of_record else "value",
                 path=tuple(path[1:] if path[0] in ("key", "value") else path),
                 operator=found["operator"].strip().lower(),
                 literal=_text(found["literal"]),
@@ -119,9 +120,10 @@ def document_of(text: str) -> object:
     return text
 
 
-def _is_of_record(path: list[str | int]) -> bool:
+def _is_of_record(path: list[str | int], literal: str) -> bool:
+    """A record's offset is never null, so only a value's field is compared with that."""
     is_header = path[0] == "headers" and len(path) > 1 and all(isinstance(step, str) for step in path)
-    return is_header or path == ["offset"]
+    return is_header or (path == ["offset"] and literal != "null")
 
 
 def _header_fields(data: bytes | None) -> list[object]:

@@ -57,6 +57,7 @@ def test_a_record_goes_to_the_chosen_partition_or_that_of_its_hash(shared_cluste
         assert {name: write(partitioner=name)["partition"] for name in places} == places
         assert [write(partition=number)["partition"] for number in (0, 6)] == [0, 6]
         assert "has no partition 7: it has 0 to 6" in write(400, partition=7)
+        assert "is not a partition" in write(400, partition="3")
         assert "use consistent_random or murmur2_random" in write(400, partitioner="java")
 
 

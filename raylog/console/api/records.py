@@ -199,8 +199,10 @@ def write(request: ApiRequest) -> Any:
     console's default chooses one."""
     topic, partition = request.names["topic"], request.body.get("partition")
     numbers = request.cluster.metadata(topic).topics[topic].partitions
-    if not isinstance(partition, int):
+    if partition is None:
         partition = _ANY
+    if not isinstance(partition, int):
+        raise InvalidError(f"{partition!r} is not a partition: specify a whole number without quotes, or omit it.")
     if partition != _ANY:
         check_partition(topic, partition, numbers)
     headers = request.body.get("headers") or []

@@ -70,7 +70,7 @@ def record_matches(where: str, value: bytes | None) -> bool:
         ("headers.raw != null", "headers.raw contains x"),
         ("headers.none = null and headers.missing = null", "headers.source = null"),
         ("headers.source != app", "value.headers.source = web"),
-        ("offset != null", "value.offset != null"),
+        ("offset > 0", "offset != null"),
     ],
 )
 def test_conditions_on_the_offset_and_headers(holds: str, fails: str, value: bytes | None) -> None:
