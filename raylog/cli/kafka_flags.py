@@ -41,6 +41,7 @@ EQUIVALENTS: Final[dict[str, dict[str, str]]] = {
         "--describe": "run 'raylog groups describe GROUP'",
         "--delete": "run 'raylog groups delete GROUP'",
         "--reset-offsets": "run 'raylog groups reset-offsets GROUP --topic TOPIC --to WHERE'",
+        "--delete-offsets": "run 'raylog groups delete GROUP', which deletes all of its offsets",
         "--all-groups": "run 'raylog groups list'",
         **_GROUP,
     },
@@ -55,6 +56,7 @@ EQUIVALENTS: Final[dict[str, dict[str, str]]] = {
         "--to-offset": "use --to OFFSET",
         "--to-datetime": "use --to TIME",
         "--by-duration": "use --to PT1H or --to '1 hour ago'",
+        "--to-current": "use --by 0",
         "--shift-by": "use --by N",
         "--execute": "omit it, as the offsets are committed unless you add --dry-run",
     },
@@ -70,8 +72,15 @@ EQUIVALENTS: Final[dict[str, dict[str, str]]] = {
             ("--topic", "--operation", "--producer", "--consumer"), "use --produce TOPIC or --consume TOPIC"
         ),
     },
+    "transactions": dict.fromkeys(("--list", "--describe"), "run 'raylog transactions list'"),
+    "quotas": {"--describe": "run 'raylog quotas list'", "--alter": "run 'raylog quotas set'"},
+    "users": {"--describe": "run 'raylog users list'", "--alter": "run 'raylog users set USER'"},
     "consume": {
         **_TOPIC,
+        **dict.fromkeys(("--whitelist", "--include"), "give one topic's name as an argument"),
+        **dict.fromkeys(
+            ("--key-deserializer", "--value-deserializer"), "omit it, or use --decode for registered schemas"
+        ),
         "--max-messages": "use --max N",
         "--timeout-ms": "use --idle with a unit, such as --idle 5000ms",
         "--isolation-level": "use --read-committed, or nothing for read_uncommitted",
@@ -80,6 +89,7 @@ EQUIVALENTS: Final[dict[str, dict[str, str]]] = {
     "produce": {
         **_TOPIC,
         "--compression-codec": "use --compression CODEC",
+        "--request-required-acks": "omit it, as the command always uses acks=all",
         "--reader-property": "use --key-separator TEXT or --header NAME=VALUE",
     },
 }
