@@ -67,7 +67,7 @@ class SubjectEncoder:
     def _payload(self, text: str, value: object, message: str) -> bytes:
         if self._schema.type == AVRO:
             require_avro()
-            from raylog.console.avro_encoder import encode_avro
+            from raylog.values.avro_encoder import encode_avro
 
             return encode_avro(self._schema, value)
         if self._schema.type == PROTOBUF:

@@ -2,7 +2,7 @@
 
 import os
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from raylog.client.cluster import Cluster
 from raylog.client.connection import DEFAULT_BOOTSTRAP_SERVER
@@ -11,6 +11,10 @@ from raylog.model.errors import RetryError
 
 BOOTSTRAP_VARIABLE = "RAYLOG_BOOTSTRAP_SERVER"
 _TIMEOUT_S = 30.0
+_REMEDIES = {
+    "MSG_SIZE_TOO_LARGE": "Raise the topic's max.message.bytes and pass client_config={'message.max.bytes': '…'}."
+}
+"""Replacements for the advice that names command-line flags."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -42,4 +46,5 @@ def cluster_of(
         bootstrap_servers = os.environ.get(BOOTSTRAP_VARIABLE, DEFAULT_BOOTSTRAP_SERVER)
     elif not isinstance(bootstrap_servers, str):
         bootstrap_servers = ",".join(bootstrap_servers)
-    return DataCluster(bootstrap=bootstrap_servers, timeout_s=timeout_s, properties=properties)
+    cluster = DataCluster(bootstrap=bootstrap_servers, timeout_s=timeout_s, properties=properties)
+    return replace(cluster, remedies={**cluster.remedies, **_REMEDIES})

@@ -12,11 +12,11 @@ import asyncio
 import inspect
 import logging
 import threading
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import closing
 from queue import SimpleQueue
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import pyarrow as pa
 import ray
@@ -24,12 +24,18 @@ from ray.data import Dataset
 from ray.data.block import BlockAccessor
 
 from raylog.actors.nice_task import begin_in_thread
+from raylog.data.arguments import known_arguments
 from raylog.data.completion import complete
 from raylog.data.login import cluster_of
-from raylog.data.streams import Offsets, Progress
-from raylog.data.write import check_topics
-from raylog.data.write_rows import ValueFormat, check_value_format, records_of
+from raylog.data.numpy_batches import NumpyBatch, table_of
+from raylog.data.read import read_topic
+from raylog.data.streams import OffsetReset, Progress, due_windows, stream_topics
+from raylog.data.write import OutputFormat
+from raylog.data.write_rows import Records, ValueFormat, records_of
 from raylog.model.errors import InvalidError
+
+if TYPE_CHECKING:
+    from raylog.data.avro_rows import AvroFormat
 
 _WINDOWS_IN_FLIGHT: Final = 2
 _CALLS_PER_ACTOR: Final = 2
@@ -38,12 +44,12 @@ _BATCH_FORMATS: Final = ("numpy", "pandas", "pyarrow")
 _READER_NAME: Final = "raylog-windows"
 """The name of the reader thread and of its datasets, by which their log lines are recognised."""
 
-_Window = tuple[Offsets, list[Future[list[pa.Table]]]]
-"""A window's end offsets, and the output records of each of its batches."""
+_Window = tuple[Callable[[Callable[[], Records]], None], list[Future[list[pa.Table]]]]
+"""The function that commits a window, and the output records of each of its batches."""
 
 
 def map_stream(
-    topic: str,
+    topic: str | Sequence[str],
     model: type,
     *,
     group: str,
@@ -58,6 +64,7 @@ def map_stream(
     window_records: int = 10_000,
     window_s: float = 10.0,
     until_caught_up: bool = False,
+    auto_offset_reset: OffsetReset = None,
     bootstrap_servers: str | Sequence[str] | None = None,
     client_config: Mapping[str, str] | None = None,
     **read_args: Any,
@@ -66,6 +73,9 @@ def map_stream(
 
     ``model`` is a class as for ``Dataset.map_batches``. Each of the ``actors`` creates it once, with ``model_kwargs``,
     and calls it with batches of up to ``batch_size`` rows. ``actor_options`` are Ray's, such as ``num_gpus``.
+
+    As in Ray, a NumPy batch has floats in place of an integer column with nulls. A column that the model passes
+    through is nevertheless written with its original values, even if the model renames, filters or reorders it.
 
     The call runs until it is interrupted or, with ``until_caught_up``, until the topic has no new records. ``key``
     names the output column that supplies the record keys. The other arguments are as for ``stream``.
@@ -79,21 +89,25 @@ def map_stream(
         raise InvalidError(f"actors is {actors} and batch_size is {batch_size}: set both to 1 or more.")
     if batch_format not in _BATCH_FORMATS:
         raise InvalidError(f"There is no batch_format {batch_format!r}: choose from {', '.join(_BATCH_FORMATS)}.")
-    check_value_format(value_format)
+    read_args = known_arguments(read_args, map_stream, read_topic)
     cluster = cluster_of(bootstrap_servers, client_config)
-    check_topics(cluster, [output_topic])
+    output = OutputFormat(cluster, value_format, read_args.get("tombstone_column"), read_args.get("schema_registry"))
+    format_options = output.options_for(output_topic)
     # Reads reserve no CPU, because the actors may hold all of them. A window is small enough for few read tasks.
     read_args = {"num_cpus": 0, "override_num_blocks": 1, "concurrency": 1, **read_args}
-    progress = Progress(cluster, topic, group, window_records, 0 if until_caught_up else window_s, read_args)
+    topics = [
+        Progress(cluster, name, group, window_records, 0 if until_caught_up else window_s, read_args, auto_offset_reset)
+        for name in stream_topics(topic)
+    ]
     options = {"num_cpus": 1, "max_restarts": -1, "max_task_retries": -1, **(actor_options or {})}
     actor_class: Any = ray.remote(**options)(ModelActor)
     pool = _ActorPool(
-        [actor_class.remote(model, model_kwargs or {}, batch_format, key, value_format) for _ in range(actors)]
+        [actor_class.remote(model, model_kwargs or {}, batch_format, key, **format_options) for _ in range(actors)]
     )
-    with closing(pool), closing(_WindowReader(progress, pool, batch_size, until_caught_up=until_caught_up)) as windows:
-        for ends, batches in windows:
+    with closing(pool), closing(_WindowReader(topics, pool, batch_size, until_caught_up=until_caught_up)) as windows:
+        for commit, batches in windows:
             records = [(output_topic, table) for batch in batches for table in batch.result()]
-            progress.commit(ends, records.copy)
+            commit(records.copy)
 
 
 class ModelActor:
@@ -103,20 +117,25 @@ class ModelActor:
         model_kwargs: Mapping[str, Any],
         batch_format: str,
         key: str | None,
-        value_format: ValueFormat = None,
+        value_format: "ValueFormat | AvroFormat" = None,
+        tombstone_column: str | None = None,
     ) -> None:
         self._model = model(**model_kwargs)
         self._batch_format = batch_format
         self._key = key
         self._value_format = value_format
+        self._tombstone_column = tombstone_column
         self._runner = asyncio.Runner()
 
     def apply(self, rows: pa.Table) -> list[pa.Table]:
         """Call the model, which may be async or a generator, and serialise its output into Kafka records."""
-        batch = BlockAccessor.for_block(rows).to_batch_format(self._batch_format)
-        outputs = self._runner.run(complete(self._model(batch)))
-        tables = [BlockAccessor.for_block(BlockAccessor.batch_to_block(output)).to_arrow() for output in outputs]
-        return [records_of(table, self._key, self._value_format) for table in tables if len(table)]
+        if self._batch_format == "numpy":
+            numpy_batch = NumpyBatch(rows)
+            batch, to_arrow = numpy_batch.arrays, numpy_batch.to_arrow
+        else:
+            batch, to_arrow = BlockAccessor.for_block(rows).to_batch_format(self._batch_format), table_of
+        tables = map(to_arrow, self._runner.run(complete(self._model(batch))))
+        return [records_of(each, self._key, self._value_format, self._tombstone_column) for each in tables if len(each)]
 
 
 class _ActorPool:
@@ -148,11 +167,11 @@ class _ActorPool:
 class _WindowReader:
     """Reads a topic's micro-batches (windows) in a thread, and submits their rows to the model's actors.
 
-    Iterating yields each window's end offsets and the futures of its output records, or raises the thread's error.
+    Iterating yields each window's commit function and the futures of its records, or raises the thread's error.
     """
 
-    def __init__(self, progress: Progress, pool: _ActorPool, batch_size: int, *, until_caught_up: bool) -> None:
-        self._progress = progress
+    def __init__(self, topics: Sequence[Progress], pool: _ActorPool, batch_size: int, *, until_caught_up: bool) -> None:
+        self._topics = topics
         self._pool = pool
         self._batch_size = batch_size
         self._until_caught_up = until_caught_up
@@ -172,22 +191,17 @@ class _WindowReader:
         self._is_closed = True
         self._capacity.release()
 
-    def _is_finished(self) -> bool:
-        return self._is_closed or (self._until_caught_up and self._progress.is_caught_up)
-
     def _read(self) -> None:
-        while self._capacity.acquire():
-            found = self._progress.next_window(self._is_finished)
-            if self._is_finished():
-                return
-            if found is None:  # an empty commit keeps an idle group's offsets from expiring
-                self._windows.put(({}, []))
+        windows = due_windows(self._topics, until_caught_up=self._until_caught_up, is_closed=lambda: self._is_closed)
+        while self._capacity.acquire() and not self._is_closed and (window := next(windows, None)):
+            commit, dataset = window
+            if dataset is None:
+                self._windows.put((commit, []))
                 continue
-            ends, dataset = found
             dataset.context.execution_options.preserve_order = True
             _silence_progress(dataset)
             batches = dataset.iter_batches(batch_size=self._batch_size, batch_format="pyarrow")
-            self._windows.put((ends, [self._pool.submit(batch) for batch in batches]))
+            self._windows.put((commit, [self._pool.submit(batch) for batch in batches]))
 
 
 def _silence_progress(dataset: Dataset) -> None:

@@ -1,5 +1,6 @@
 """Implements ``read_topic``, which reads topics as a Ray Data dataset."""
 
+import warnings
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
@@ -8,11 +9,13 @@ import ray
 from ray.data import Dataset
 
 from raylog.bucket.record_table import SCHEMA
+from raylog.data.arguments import known_arguments
 from raylog.data.login import cluster_of
 from raylog.data.read_plan import Bound, ReadOffsets, plan_read, resolve
 from raylog.data.registered import Registered
 from raylog.data.topic_datasource import TopicDatasource
 from raylog.data.values import Form, Misfits, Values
+from raylog.data.write_rows import check_tombstone_column
 from raylog.model.errors import InvalidError
 from raylog.model.settings.topic_config import FROM_REGISTRY
 
@@ -25,6 +28,7 @@ def read_topic(
     columns: Collection[str] | None = None,
     values: Form = "bytes",
     misfits: Misfits = "raise",
+    tombstone_column: str | None = None,
     schema_registry: str | None = None,
     follow_renames: bool | None = None,
     read_committed: bool = True,
@@ -50,6 +54,8 @@ def read_topic(
       that replace ``value``. With ``"registry"``, each record carries the id of an Avro, Protobuf or JSON schema.
     - ``misfits``: what to do with a record whose value cannot be decoded. ``"raise"`` fails the read, ``"drop"`` skips
       the record, and ``"column"`` keeps the raw value in a ``misfit`` column.
+    - ``tombstone_column``: the name of a boolean column to add, which is true for tombstones. Without it, a schema's
+      columns cannot tell a tombstone from a value whose fields are all null.
     - ``schema_registry``: the URL of an external schema registry, optionally with a user name and password. The
       default is the cluster's built-in registry.
     - ``follow_renames``: how ``values="registry"`` reads records of older Avro and Protobuf schemas. True recognises
@@ -59,23 +65,28 @@ def read_topic(
     - ``bootstrap_servers`` and ``client_config``: the cluster's address, and librdkafka settings such as credentials.
       They default to ``RAYLOG_BOOTSTRAP_SERVER`` and ``RAYLOG_PROPERTIES``, as for the ``raylog`` command.
     - ``bucket``: the URL of the cluster's bucket. Needed only if the cluster does not report it to this user.
-    - ``read_args``: passed to ``ray.data.read_datasource``, for example ``override_num_blocks``.
+    - ``read_args``: passed to ``ray.data.read_datasource``, for example ``override_num_blocks``. Names that Ray
+      does not know are ignored with a warning.
 
     Raises InvalidError if an argument is invalid or the user is not authorised to read a topic, and RetryError if the
     cluster or the bucket is unreachable.
     """
-    topics = [topic] if isinstance(topic, str) else list(dict.fromkeys(topic))
+    read_args = known_arguments(read_args, read_topic)
+    topics = topic_names(topic)
     wanted = [name for name in SCHEMA.names if columns is None or name in columns]
     if unknown := set(columns or ()).difference(SCHEMA.names):
         raise InvalidError(f"Records have no column '{min(unknown)}': choose from {', '.join(SCHEMA.names)}.")
     if not isinstance(follow_renames, bool | None):
         raise InvalidError(f"Invalid follow_renames={follow_renames!r}: use True or False.")
+    check_tombstone_column(tombstone_column)
+    if tombstone_column is not None and "value" not in wanted:
+        raise InvalidError("tombstone_column= needs the records' values: add 'value' to columns.")
     cluster = cluster_of(bootstrap_servers, client_config)
     if isinstance(values, str) and values in FROM_REGISTRY:
         values = Registered.of(topics, schema_registry, cluster, follow_renames=follow_renames)
     elif follow_renames:
         raise InvalidError("follow_renames=True needs each record's own schema: pass values='registry', or omit it.")
-    shown = Values(values, misfits, set(wanted) - {"value"})
+    shown = Values(values, misfits, set(wanted) - {"value"}, tombstone_column)
     offsets = resolve(cluster, topics, start, end, read_committed=read_committed)
     if not ray.is_initialized():
         ray.init()
@@ -84,7 +95,25 @@ def read_topic(
     source = TopicDatasource(replace(cluster), plan, wanted, shown, read_committed=read_committed)
     dataset: Any = ray.data.read_datasource(source, **read_args)
     dataset._raylog_offsets = ReadOffsets(start=offsets.start, end=offsets.end)
+    if isinstance(values, str) and values == "json" and "value" in wanted:
+        dataset.__class__ = JsonDataset
     return dataset  # type: ignore[no-any-return]
+
+
+def topic_names(topic: str | Sequence[str]) -> list[str]:
+    return [topic] if isinstance(topic, str) else list(dict.fromkeys(topic))
+
+
+class JsonDataset(Dataset):
+    """A dataset whose ``value`` column holds Python objects, which Ray stores as pickles."""
+
+    def write_parquet(self, *args: Any, **kwargs: Any) -> None:
+        warnings.warn(
+            "values='json' gives Python objects, which Parquet stores as pickles that other programs cannot read: pass "
+            "values='text' to store the JSON, or an Arrow schema to store its fields.",
+            stacklevel=2,
+        )
+        super().write_parquet(*args, **kwargs)
 
 
 def offsets_of(dataset: Dataset) -> ReadOffsets:

@@ -21,6 +21,7 @@ from raylog.client.cluster import Cluster, no_topic
 from raylog.client.offsets import EARLIEST, LATEST, Partition, bucket_url, list_offsets
 from raylog.client.times import EXAMPLES, parse_time_ms, unix_ms
 from raylog.client.topic_identity import TopicIdentity
+from raylog.data.record_times import PLAUSIBLE_MS
 from raylog.model.errors import InvalidError
 from raylog.model.ids import TopicPartition
 from raylog.model.limits import Limits
@@ -97,6 +98,13 @@ def _offsets(
             warnings.warn(
                 f"start={bound} counts {-bound} offsets back from the end of each partition, unlike Kafka's special "
                 "offset of that value: for the beginning, pass start='earliest'.",
+                stacklevel=4,
+            )
+        if PLAUSIBLE_MS[0] <= bound <= PLAUSIBLE_MS[1] and all(bound > end for end in newest.values()):
+            meant = datetime.fromtimestamp(bound / 1000, UTC).isoformat(timespec="milliseconds")
+            warnings.warn(
+                f"{name}={bound} is an offset beyond the end of every partition: if you meant Unix milliseconds, pass "
+                f"{name}='{meant}'.",
                 stacklevel=4,
             )
         return {place: bound if bound >= 0 else end + bound for place, end in newest.items()}

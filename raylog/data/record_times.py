@@ -16,7 +16,7 @@ from raylog.client.topics import settings_of
 from raylog.model.errors import RaylogError
 from raylog.model.runtime.clock import SystemClock
 
-_PLAUSIBLE_MS: Final = (315_532_800_000, 4_102_444_800_000)
+PLAUSIBLE_MS: Final = (315_532_800_000, 4_102_444_800_000)
 """The years 1980 to 2099. Seconds, microseconds and digits such as 202612010800 all lie outside this range."""
 _TIME_MS_MAX: Final = 2**63 - 1
 
@@ -29,7 +29,7 @@ def times_ms(column: pa.ChunkedArray) -> tuple[pa.ChunkedArray, bool]:
     if pa.types.is_timestamp(column.type) or pa.types.is_date(column.type):
         return _within(column.cast(pa.timestamp("ms"), safe=False).cast(pa.int64()), 0, _TIME_MS_MAX)
     if pa.types.is_integer(column.type):
-        return _within(column.cast(pa.int64(), safe=False), *_PLAUSIBLE_MS)
+        return _within(column.cast(pa.int64(), safe=False), *PLAUSIBLE_MS)
     return pa.chunked_array([pa.nulls(len(column), pa.int64())]), column.null_count < len(column)
 
 

@@ -4,6 +4,9 @@ A window's outputs and offsets are committed in one transaction, so each record 
 once, even after a crash. The transactional id is derived from the group and the topic. A new driver therefore fences
 its predecessor, and only then fetches the group's offsets.
 
+A stream of several topics takes their windows in turn. Each topic has its own transactional id, so fencing also works
+between drivers whose lists of topics differ.
+
 The driver does not join the group. It commits offsets like a consumer with manually assigned partitions.
 
 A stream stops if its topic is deleted and created again. It cannot tell whether the new topic has new records, or is a
@@ -11,10 +14,11 @@ restored copy whose records it has already processed.
 """
 
 import logging
+import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, Literal, NamedTuple
 
 from confluent_kafka import TopicPartition
 from ray.data import Dataset
@@ -24,15 +28,18 @@ from raylog.client.gaps import after_gaps
 from raylog.client.offsets import EARLIEST, LATEST, Partition, led_partitions, list_offsets
 from raylog.client.topic_fetcher import TopicFetcher
 from raylog.client.topic_identity import TopicIdentity
+from raylog.data.arguments import known_arguments
 from raylog.data.login import cluster_of
-from raylog.data.read import offsets_of, read_topic
-from raylog.data.write import check_topics, staged, tables
-from raylog.data.write_rows import Records, TransactionWriter, ValueFormat, check_value_format
+from raylog.data.read import offsets_of, read_topic, topic_names
+from raylog.data.write import OutputFormat, staged, tables
+from raylog.data.write_rows import Records, TransactionWriter, ValueFormat
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.runtime.clock import SystemClock, block
 
 Offsets = Mapping[int, int]
 """Offsets by partition number."""
+OffsetReset = Literal["earliest", "latest"] | None
+"""Where a group without offsets starts. None is like ``earliest``, but warns if the client settings differ."""
 
 _POLL_INTERVAL_S: Final = 0.5
 _IDLE_COMMIT_INTERVAL_S: Final = 3600.0
@@ -55,6 +62,7 @@ class Progress:
         window_records: int,
         window_s: float,
         read_args: Mapping[str, Any],
+        auto_offset_reset: OffsetReset = None,
     ) -> None:
         """Fence any earlier program that streams this topic with this group, and fetch the group's committed offsets.
 
@@ -67,6 +75,8 @@ class Progress:
                 f"A stream does not take {max(bounds)}=, because it resumes at its group's offsets: set them with "
                 "'raylog groups reset-offsets', or read a fixed range with read_topic."
             )
+        if auto_offset_reset not in (None, "earliest", "latest"):
+            raise InvalidError(f"Invalid auto_offset_reset={auto_offset_reset!r}: use 'earliest' or 'latest'.")
         self._window_records = window_records
         self._window_s = window_s
         self._read_args = read_args
@@ -82,6 +92,8 @@ class Progress:
             committed = self._consumer.committed(places, cluster.timeout_s)
         self.offsets: Offsets = {each.partition: each.offset for each in committed if each.offset >= 0}
         """The group's committed offsets. Partitions without one start at their earliest record."""
+        if not self.offsets:
+            self._start_group([(topic, number) for number in partitions], auto_offset_reset)
         self._positions = self.offsets
         """The offsets at which the next window starts."""
         self._warned_beyond_end: set[int] = set()
@@ -91,35 +103,51 @@ class Progress:
         self.is_caught_up = False
         """Whether the last successful poll reached every partition, and found no new records."""
 
+    def _start_group(self, partitions: list[Partition], auto_offset_reset: OffsetReset) -> None:
+        setting = self._cluster.properties.get("auto.offset.reset")
+        if auto_offset_reset == "latest":  # commit now, or a restart would skip the records that arrive meanwhile
+            self.commit(self._list_offsets(partitions, LATEST))
+        elif auto_offset_reset is None and setting in ("latest", "largest", "end"):
+            warnings.warn(
+                f"A stream ignores the client setting auto.offset.reset={setting}, and reads topic '{self._topic}' "
+                "from its beginning: pass auto_offset_reset='latest' to skip the existing records, or 'earliest' to "
+                "confirm this.",
+                stacklevel=1,
+            )
+
     def next_window(self, gives_up: Callable[[], bool] = lambda: False) -> tuple[Offsets, Dataset] | None:
         """Wait until the stream's next micro-batch (window) is due, and return its end offsets and its dataset. The
         next call continues from those offsets, even if they have not been committed yet.
 
         A window is due once ``window_records`` records are pending. A smaller, non-empty one is due ``window_s``
-        seconds after the previous window. Returns None after an hour, or as soon as ``gives_up`` returns True.
+        seconds after the previous window. Returns None if ``gives_up`` returns True after a poll without a window.
 
         Raises InvalidError if the topic has been deleted, even if a new topic has its name.
         """
-        asked_s = self._clock.monotonic()
-        while (now_s := self._clock.monotonic()) - asked_s < _IDLE_COMMIT_INTERVAL_S and not gives_up():
+        while True:
             try:
-                metadata = self._cluster.metadata(self._topic)
-                self._identity.check(self._cluster)
-                starts, ends = self._pending_range(
-                    [each for each in led_partitions(metadata) if each[0] == self._topic]
-                )
-                count = sum(ends.values()) - sum(starts.values())
-                self.is_caught_up = not count and len(ends) == len(metadata.topics[self._topic].partitions)
-                if count >= self._window_records or (count and now_s - self._closed_s >= self._window_s):
-                    ends = window_ends(self._after_gaps(starts, ends), ends, self._window_records)
-                    dataset = self._read(starts, ends)
-                    self._identity.check(self._cluster)  # the read was planned by name
-                    self._closed_s, self._positions = now_s, {**self._positions, **ends}
-                    return ends, dataset
+                if found := self._poll():
+                    return found
             except RetryError as error:  # broker outages are temporary
                 _logger.warning("The stream of topic '%s' is waiting to retry: %s", self._topic, error)
+            if gives_up():
+                return None
             block(_POLL_INTERVAL_S)
-        return None
+
+    def _poll(self) -> tuple[Offsets, Dataset] | None:
+        now_s = self._clock.monotonic()
+        metadata = self._cluster.metadata(self._topic)
+        self._identity.check(self._cluster)
+        starts, ends = self._pending_range([each for each in led_partitions(metadata) if each[0] == self._topic])
+        count = sum(ends.values()) - sum(starts.values())
+        self.is_caught_up = not count and len(ends) == len(metadata.topics[self._topic].partitions)
+        if count < self._window_records and not (count and now_s - self._closed_s >= self._window_s):
+            return None
+        ends = window_ends(self._after_gaps(starts, ends), ends, self._window_records)
+        dataset = self._read(starts, ends)
+        self._identity.check(self._cluster)  # the read was planned by name
+        self._closed_s, self._positions = now_s, {**self._positions, **ends}
+        return ends, dataset
 
     def _read(self, starts: Offsets, ends: Offsets) -> Dataset:
         dataset = read_topic(
@@ -187,6 +215,41 @@ class Progress:
         return {partition: offset for (_, partition), offset in found.items()}
 
 
+class DueWindow(NamedTuple):
+    commit: Callable[[Callable[[], Records]], None]
+    """Writes the window's output records and commits its offsets."""
+    dataset: Dataset | None
+    """None for a topic that has been idle for an hour. Committing then keeps the group's offsets from expiring."""
+
+
+def due_windows(
+    topics: Sequence[Progress], *, until_caught_up: bool, is_closed: Callable[[], bool] = lambda: False
+) -> Iterator[DueWindow]:
+    """Poll the topics in turn, and yield each window when it is due."""
+    clock = SystemClock()
+    yielded_s = dict.fromkeys(topics, clock.monotonic())
+    while not is_closed():
+        is_idle = True
+        for progress in topics:
+            found = progress.next_window(gives_up=lambda: True)
+            if is_closed():
+                return
+            if found or clock.monotonic() - yielded_s[progress] >= _IDLE_COMMIT_INTERVAL_S:
+                is_idle, yielded_s[progress] = False, clock.monotonic()
+                ends, dataset = found or ({}, None)
+                yield DueWindow(partial(progress.commit, ends), dataset)
+        if until_caught_up and all(progress.is_caught_up for progress in topics):
+            return
+        if is_idle:
+            block(_POLL_INTERVAL_S)
+
+
+def stream_topics(topic: str | Sequence[str]) -> list[str]:
+    if not (names := topic_names(topic)):
+        raise InvalidError("A stream needs a topic: pass a name, or a list of at least one.")
+    return names
+
+
 def _ranges(starts: Offsets, ends: Offsets) -> dict[int, range]:
     return {partition: range(start, ends[partition]) for partition, start in starts.items()}
 
@@ -205,41 +268,49 @@ def window_ends(starts: Offsets, ends: Offsets, records_max: int) -> Offsets:
 
 
 def stream(
-    topic: str,
+    topic: str | Sequence[str],
     *,
     group: str,
     window_records: int = 1_000_000,
     window_s: float = 10.0,
+    until_caught_up: bool = False,
+    auto_offset_reset: OffsetReset = None,
     value_format: ValueFormat = None,
     bootstrap_servers: str | Sequence[str] | None = None,
     client_config: Mapping[str, str] | None = None,
     **read_args: Any,
 ) -> "Iterator[Window]":
-    """Consume a topic as an endless series of micro-batches, called windows, starting at the group's committed offsets.
+    """Consume topics as an endless series of micro-batches, called windows, starting at the group's committed offsets.
 
-    Each window holds a Ray dataset. Commit each window before requesting the next.
+    Each window holds a Ray dataset with records of one topic. Commit each window before requesting the next.
 
     A window holds about ``window_records`` records, or fewer once ``window_s`` seconds have passed since the previous
     window. ``read_args``, such as ``values``, ``columns`` and ``follow_renames``, are passed to ``read_topic``.
-    ``value_format`` applies to every output, as in ``write_topic``.
+    ``value_format``, ``tombstone_column`` and ``schema_registry`` apply to every output, as in ``write_topic``, except
+    that an output need not have the tombstone column.
+
+    With ``until_caught_up``, the series ends when there are no new records. With ``auto_offset_reset="latest"``, a
+    group that has no offsets for a topic starts at its end instead of its beginning.
 
     If two programs stream the same topic with the same group, the older one gets FencedError when it commits.
 
     Raises InvalidError for invalid arguments, an uncommitted previous window, or a topic that is deleted or recreated
     while the stream runs. Raises RetryError if the cluster is unavailable.
     """
-    check_value_format(value_format)
+    read_args = known_arguments(read_args, stream, read_topic)
     cluster = cluster_of(bootstrap_servers, client_config)
-    progress = Progress(cluster, topic, group, window_records, window_s, read_args)
+    output = OutputFormat(cluster, value_format, read_args.get("tombstone_column"), read_args.get("schema_registry"))
+    topics = [
+        Progress(cluster, name, group, window_records, 0 if until_caught_up else window_s, read_args, auto_offset_reset)
+        for name in stream_topics(topic)
+    ]
 
     def windows() -> Iterator[Window]:
-        while True:
-            found = progress.next_window()
-            if found is None:
-                progress.commit({})
+        for commit, dataset in due_windows(topics, until_caught_up=until_caught_up):
+            if dataset is None:
+                commit(tuple)
                 continue
-            ends, dataset = found
-            window = Window(dataset, cluster, partial(progress.commit, ends), value_format)
+            window = Window(dataset, commit, output)
             yield window
             if not window.is_committed:
                 raise InvalidError(
@@ -253,18 +324,11 @@ class Window:
     """One micro-batch of a topic's records, as yielded by ``stream``. ``dataset`` holds the records as a Ray dataset,
     in the format of ``read_topic``."""
 
-    def __init__(
-        self,
-        dataset: Dataset,
-        cluster: Cluster,
-        commit: Callable[[Callable[[], Records]], None],
-        value_format: ValueFormat = None,
-    ) -> None:
+    def __init__(self, dataset: Dataset, commit: Callable[[Callable[[], Records]], None], output: OutputFormat) -> None:
         self.dataset = dataset
         self.is_committed = False
-        self._cluster = cluster
         self._commit = commit
-        self._value_format = value_format
+        self._output = output
 
     def commit(self, *, key: str | None = None, **outputs: Dataset) -> None:
         """Write the outputs and advance the group's offsets past this window, in one transaction.
@@ -276,7 +340,7 @@ class Window:
         """
         if self.is_committed:
             raise InvalidError("This window is committed already: write all its outputs in one commit.")
-        check_topics(self._cluster, outputs)
-        records = {topic: staged(ds, key, self._value_format) for topic, ds in outputs.items()}
+        options = {topic: self._output.options_for(topic) for topic in outputs}
+        records = {topic: staged(ds, key, options[topic]) for topic, ds in outputs.items()}
         self._commit(lambda: tables(records))
         self.is_committed = True

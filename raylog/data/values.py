@@ -25,6 +25,7 @@ from raylog.model.settings.topic_config import BYTE_ORDER_MARK
 from raylog.values.avro_schema import AvroSchema
 from raylog.values.casts import cast, converted
 from raylog.values.column_types import is_list
+from raylog.values.exact_casts import readable_times
 from raylog.values.native.arrays import as_array
 from raylog.values.registered_columns import registered_struct_of
 from raylog.values.schema_registry import with_ids
@@ -36,18 +37,47 @@ _UTC: Final = "UTC"
 def fields_of(fields: pa.StructType, values: pa.Array) -> pa.Array:
     """Parse JSON values into a struct array of ``fields``. Raises ValueError if any value does not match.
 
-    Arrow's parser cannot read dates. It also rejects a timestamp that is more precise than its column. So if parsing
-    fails, date and time fields are read again as strings, and then cast.
+    Arrow's parser cannot read dates or Unix milliseconds. It also rejects a timestamp that is more precise than its
+    column. So if parsing fails, date and time fields are read again as strings or integers, and then cast.
     """
     try:
         return _read(fields, values)
     except ValueError:
-        texts = _map_leaf_types(fields, lambda type_: pa.string() if pa.types.is_temporal(type_) else type_)
-        if texts == fields:
+        written = _written_type(fields, partial(_is_readable, values))
+        if written == fields:
             raise
         # Like Arrow's parser, store UTC in timestamp columns that have no time zone.
         zoned = _map_leaf_types(fields, lambda one: pa.timestamp(one.unit, _UTC) if pa.types.is_timestamp(one) else one)
-        return cast(_read(texts, values), zoned).cast(fields)
+        found = cast(_read(written, values), zoned).cast(fields)
+        _check_ranges(found)
+        return found
+
+
+def _written_type(type_: pa.DataType, is_readable: Callable[[pa.DataType], bool]) -> pa.DataType:
+    """Return ``type_`` with the JSON types of its dates and times. ``is_readable`` tries a type in its place."""
+
+    def inner(field: pa.Field, around: Callable[[pa.Field], pa.DataType]) -> pa.Field:
+        return field.with_type(_written_type(field.type, lambda tried: is_readable(around(field.with_type(tried)))))
+
+    if pa.types.is_struct(type_):
+        return pa.struct([inner(field, lambda only: pa.struct([only])) for field in type_])
+    if is_list(type_):
+        return pa.list_(inner(type_.value_field, pa.list_))
+    if _is_milliseconds(type_) and is_readable(pa.int64()):
+        return pa.int64()
+    return pa.string() if pa.types.is_temporal(type_) else type_
+
+
+def _is_milliseconds(type_: pa.DataType) -> bool:
+    return bool(pa.types.is_timestamp(type_) and type_.unit == "ms")
+
+
+def _is_readable(values: pa.Array, fields: pa.StructType) -> bool:
+    try:
+        _read(fields, values)
+    except ValueError:
+        return False
+    return True
 
 
 def _read(fields: pa.StructType, values: pa.Array) -> pa.Array:
@@ -71,7 +101,7 @@ def _read(fields: pa.StructType, values: pa.Array) -> pa.Array:
     if table.num_rows != len(values):
         raise ValueError("it contains several objects")
     found = pa.concat_arrays(table["v"].chunks)
-    _check_finite(found)
+    _check_ranges(found)
     return found
 
 
@@ -84,15 +114,17 @@ def _map_leaf_types(type_: pa.DataType, replace: Callable[[pa.DataType], pa.Data
     return replace(type_)
 
 
-def _check_finite(values: pa.Array) -> None:
-    """Raise ValueError if a number overflowed a float32 column. Arrow's parser checks only doubles."""
+def _check_ranges(values: pa.Array) -> None:
+    """Raise ValueError if a number overflowed a float32 column, or is too large for Unix milliseconds."""
     if pa.types.is_struct(values.type):
         for column in values.flatten():
-            _check_finite(column)
+            _check_ranges(column)
     elif is_list(values.type):
-        _check_finite(values.flatten())
+        _check_ranges(values.flatten())
     elif pa.types.is_float32(values.type) and pc.any(pc.is_inf(values)).as_py():
         raise ValueError("a number is too large for a float")
+    elif _is_milliseconds(values.type) and readable_times(values)[0].null_count > values.null_count:
+        raise ValueError("a time is not in the years 1 to 9999")
 
 
 Form: TypeAlias = Literal["bytes", "text", "json"] | str | pa.Schema | Mapping[str, Any] | Registered
@@ -113,12 +145,16 @@ class Values:
 
     _compared: Registered | None = None
     """The format, if writer schemas must be compared with the latest ones. An earlier release's driver sends none."""
+    _tombstone_column: str | None = None
 
-    def __init__(self, form: Form, misfits: Misfits, others: Collection[str]) -> None:
+    def __init__(
+        self, form: Form, misfits: Misfits, others: Collection[str], tombstone_column: str | None = None
+    ) -> None:
         """Create a decoder for record values in the format ``form``.
 
         ``misfits`` is the policy for values that cannot be decoded. ``others`` names the record columns to keep beside
-        the value. Raises InvalidError for an unknown format or policy, or if column names collide.
+        the value. ``tombstone_column`` names a column to add, which is true for tombstones. Raises InvalidError for an
+        unknown format or policy, or if column names collide.
         """
         self._others = frozenset(others)
         if misfits not in ("raise", "drop", "column"):
@@ -135,6 +171,9 @@ class Values:
                 f"Records already have a column '{min(taken)}': exclude it with columns=, or remove the field from "
                 "the schema."
             )
+        if tombstone_column in {*others, *(field.name for field in fields)}:
+            raise InvalidError(f"The rows already have a column '{tombstone_column}': choose another tombstone_column.")
+        self._tombstone_column = tombstone_column
         self.fields: Final = tuple(fields)
         """The columns that replace ``value``."""
 
@@ -150,7 +189,7 @@ class Values:
     def required_columns(self) -> Collection[str]:
         """The record columns required to decode or validate a value."""
         if self._decode is None:
-            return ()
+            return () if self._tombstone_column is None else ("value",)
         if self._compared and len(self._compared.latest) != 1:
             return ("topic", "value", "headers")
         return ("value", "headers") if self._has_ids else ("value",)
@@ -160,8 +199,10 @@ class Values:
 
         With the ``"raise"`` policy, raises InvalidError for the first undecodable value.
         """
-        if self._decode is None or "value" not in table.column_names:
+        if "value" not in table.column_names:
             return table, 0
+        if self._decode is None:
+            return self._with_tombstones(table, table["value"]), 0
         values = as_array(table["value"])
         named = with_ids(values, table["headers"].combine_chunks()) if self._has_ids else values
         topics = table["topic"] if "topic" in table.column_names else None
@@ -176,7 +217,12 @@ class Values:
             made.append(pc.if_else(pa.array(fits), None, values))
         record = table.select([name for name in table.column_names if name in self._others])
         table = pa.Table.from_arrays([*record.columns, *made], schema=pa.schema([*record.schema, *self.fields]))
+        table = self._with_tombstones(table, values)
         return table.filter(pa.array(fits)) if misfits and self._misfits == "drop" else table, len(misfits)
+
+    def _with_tombstones(self, table: pa.Table, values: pa.Array) -> pa.Table:
+        name = self._tombstone_column
+        return table if name is None else table.append_column(name, values.is_null())
 
 
 def count_misfits(count: int) -> None:

@@ -5,18 +5,24 @@ Serialisation runs in Ray Data tasks, so the writer only has to forward bytes.
 - A row *is a record* if its ``value`` column is binary, or is text beside only the columns that ``read_topic`` returns.
   Its value, ``headers`` and ``timestamp`` are then copied. Any other row becomes a JSON object, with the current time.
   The caller's ``value_format`` overrides this choice.
+- The formats ``json_value``, ``json_fields`` and ``avro`` reverse the decoding of ``read_topic``. They encode only the
+  value's columns, and copy the headers and the timestamp.
 - If the caller names a key column, that column also stays in the JSON object. Otherwise a column called ``key``
   supplies the key and is omitted from the object.
 """
 
+import json
 import warnings
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from decimal import Decimal
-from typing import Any, Final, Literal
+from functools import reduce
+from typing import TYPE_CHECKING, Any, Final, Literal, get_args
 
+import numpy as np
 import orjson
 import pyarrow as pa
+import pyarrow.compute as pc
 from confluent_kafka import TopicPartition
 
 from raylog.client.cluster import Cluster
@@ -25,12 +31,19 @@ from raylog.client.transactional_producer import STEP_S, TIMEOUT_MS_MAX, Transac
 from raylog.data.record_times import TopicTimes, times_ms
 from raylog.model.errors import InvalidError
 from raylog.values.column_types import is_list
+from raylog.values.schema_registry import VALUE_ID_HEADER
+
+if TYPE_CHECKING:
+    from raylog.data.avro_rows import AvroFormat
 
 Records = Iterable[tuple[str, pa.Table]]
 """Pairs of a topic and a table of records to produce, with the columns of ``write_rows.SCHEMA``."""
-ValueFormat = Literal["json", "text"] | None
-"""Whether a record's value is the row as a JSON object, or its ``value`` column. With None, the columns decide."""
+_FormatName = Literal["json", "text", "json_value", "json_fields", "avro"]
+ValueFormat = _FormatName | None
+"""How a row becomes a record's value, as ``write_topic`` describes. With None, the columns decide."""
 
+EXACT_FLOAT_MAX: Final = 2**53
+"""Beyond this, a float64 cannot hold every integer."""
 _ROWS_PER_CHUNK: Final = 10_000
 """The number of rows converted to Python objects at a time."""
 SCHEMA: Final = pa.schema(
@@ -51,8 +64,20 @@ _WARNINGS: Final = {
     "confirm this, or value_format='text'.",
     b"time": "Column 'timestamp' has values that are neither times since 1970 nor plausible Unix milliseconds, so "
     "those records get the time of the write: convert the column to a timestamp type, or drop it.",
+    b"objects": "Column 'value' is written as a field of a JSON object, without the records' headers, timestamps and "
+    "tombstones: pass value_format='json_value' to write the column itself, or value_format='json' to confirm this.",
+    b"tombstone": "Rows whose fields are all null are written as values, not as tombstones, so their keys are not "
+    "deleted: pass tombstone_column='deleted' to both the read and the write, and keep that column.",
+    b"keyless": "Some tombstones have no key, so they delete nothing: fill the column '{}' in those rows.",
+    b"float key": "The key column '{}' holds floats, so the key 7 is written as 7.0, to another partition: pass "
+    "batch_format='pyarrow' to keep integers beside nulls, or convert the column to text.",
+    b"floats": "Column '{}' looks like integers that a NumPy batch turned into floats because of a null, which rounds "
+    "large ones: pass batch_format='pyarrow' to map_batches or map_stream.",
 }
-"""A task's own warnings would not reach the caller, so it puts their keys into the metadata of its table."""
+"""A task's own warnings would not reach the caller, so it puts their keys into the metadata of its table. The
+metadata's values fill the placeholders."""
+_Doubts = dict[bytes, bool | str]
+"""For keys of ``_WARNINGS``, whether the warning applies, or the column to which it applies."""
 
 
 class TransactionWriter(TransactionalProducer):
@@ -82,8 +107,9 @@ class TransactionWriter(TransactionalProducer):
         self.commit(send, offsets, members, source)
 
     def _send(self, topic: str, table: pa.Table) -> None:
-        for name in sorted(_WARNINGS.keys() & (table.schema.metadata or {})):
-            warnings.warn(_WARNINGS[name], stacklevel=1)
+        doubts = table.schema.metadata or {}
+        for name in sorted(_WARNINGS.keys() & doubts):
+            warnings.warn(_WARNINGS[name].format(doubts[name].decode()), stacklevel=1)
         times = self._times.accepted(topic, table["timestamp"])
         table = table.set_column(SCHEMA.get_field_index("timestamp"), "timestamp", times)
         produce, poll = self._producer.produce, self._producer.poll
@@ -100,36 +126,189 @@ class TransactionWriter(TransactionalProducer):
 
 
 def check_value_format(value_format: object) -> None:
-    if value_format not in (None, "json", "text"):
-        raise InvalidError(f"There is no value_format {value_format!r}: choose 'json' or 'text'.")
+    if value_format not in (None, *(names := get_args(_FormatName))):
+        raise InvalidError(f"There is no value_format {value_format!r}: choose from {', '.join(map(repr, names))}.")
 
 
-def records_of(table: pa.Table, key: str | None = None, value_format: ValueFormat = None) -> pa.Table:
+def check_tombstone_column(name: object) -> None:
+    if not isinstance(name, str | None):
+        raise InvalidError(f"Invalid tombstone_column={name!r}: pass the name of a column, such as 'deleted'.")
+
+
+def records_of(
+    table: pa.Table,
+    key: str | None = None,
+    value_format: "ValueFormat | AvroFormat" = None,
+    tombstone_column: str | None = None,
+    needs_tombstone_column: bool = False,
+) -> pa.Table:
     """Serialise a dataset's rows into a table of Kafka records, with the columns of ``SCHEMA``.
 
-    ``key`` names the column that supplies the record keys. Raises InvalidError if the rows cannot be serialised.
+    ``key`` names the column that supplies the record keys, and ``tombstone_column`` the one that marks tombstones.
+    Raises InvalidError if the rows cannot be serialised.
     """
-    names = table.column_names
-    if key is not None and key not in names:
-        raise InvalidError(f"There is no column '{key}' to use as the key: choose from {', '.join(names)}.")
-    key_name = key or "key"
-    nothing = [None] * len(table)
-    keys = [to_bytes(each) for each in table[key_name].to_pylist()] if key_name in names else nothing
-    records = _with_arrow_headers(table)
-    value_type = table["value"].type if "value" in names else None
-    headers, times, doubts = nothing, nothing, {}
-    if value_format == "text" or (value_format is None and _has_records(records)):
-        _check_record_columns(records, key_name)
-        values, headers = table["value"], records["headers"] if "headers" in names else nothing
-        doubts[b"text"] = value_format is None and _is_text(value_type)
-        if "timestamp" in names:
-            times, doubts[b"time"] = times_ms(table["timestamp"])
+    if not len(table):  # an empty block may lack its columns
+        return SCHEMA.empty_table()
+    doubts: _Doubts = {}
+    keys = _keys(table, key, doubts)
+    is_tombstone = None
+    if tombstone_column is not None and (needs_tombstone_column or tombstone_column in table.column_names):
+        is_tombstone = _tombstone_marks(table, tombstone_column)
+        table = table.drop_columns(tombstone_column)
+        is_keyless = any(mark and each is None for mark, each in zip(is_tombstone, keys, strict=True))
+        doubts[b"keyless"] = is_keyless and (key or "key")
+    rows = _Rows(table, key, keys, is_tombstone, doubts)
+    if value_format == "text" or (value_format is None and _has_records(rows.restored)):
+        values, copied = rows.unchanged(is_chosen=value_format is not None)
+    elif value_format is None or value_format == "json":
+        values, copied = rows.as_objects(is_chosen=value_format is not None)
+    elif value_format == "json_value":
+        values, copied = rows.as_json_values()
     else:
-        fields = table.drop_columns("key") if key is None and "key" in names else table
-        values = [_json(row) for row in fields.to_pylist()]
-        doubts[b"null"] = value_format is None and value_type == pa.null() and _RECORD_COLUMNS.issuperset(names)
-    schema = SCHEMA.with_metadata({name: b"" for name, applies in doubts.items() if applies})
+        values, copied = rows.as_fields(None if isinstance(value_format, str) else value_format)
+    headers = times = [None] * len(table)
+    if "headers" in copied.column_names:
+        headers = copied["headers"]
+    if "timestamp" in copied.column_names:
+        times, doubts[b"time"] = times_ms(copied["timestamp"])
+    schema = SCHEMA.with_metadata({name: "" if about is True else about for name, about in doubts.items() if about})
     return pa.table({"key": keys, "value": values, "headers": headers, "timestamp": times}, schema=schema)
+
+
+def _column(table: pa.Table, name: str, purpose: str) -> pa.ChunkedArray:
+    if name not in table.column_names:
+        raise InvalidError(f"There is no column '{name}' to {purpose}: choose from {', '.join(table.column_names)}.")
+    return table[name]
+
+
+def _keys(table: pa.Table, key: str | None, doubts: _Doubts) -> list[bytes | None]:
+    if key is None and "key" not in table.column_names:
+        return [None] * len(table)
+    name = "key" if key is None else key
+    column = _column(table, name, "use as the key")
+    if pa.types.is_floating(column.type):
+        column = pc.if_else(pc.is_nan(column), None, column)  # NumPy's null
+        doubts[b"float key"] = column.null_count < len(column) and name
+    return [to_bytes(each) for each in column.to_pylist()]
+
+
+def _tombstone_marks(table: pa.Table, name: str) -> list[bool]:
+    column = _column(table, name, "mark the tombstones")
+    if not (pa.types.is_boolean(column.type) or pa.types.is_null(column.type)):
+        raise InvalidError(f"The tombstone_column '{name}' has the type {column.type}: convert it to booleans.")
+    return [bool(mark) for mark in column.to_pylist()]
+
+
+class _Rows:
+    """Encodes a block's rows as record values, and adds to ``doubts``.
+
+    The public methods return the values, and a table with the ``headers`` and ``timestamp`` to copy, if any.
+    """
+
+    def __init__(
+        self,
+        table: pa.Table,
+        key: str | None,
+        keys: list[bytes | None],
+        is_tombstone: list[bool] | None,
+        doubts: _Doubts,
+    ) -> None:
+        self._table = table
+        self._key = key
+        self._keys = keys
+        self._is_tombstone = is_tombstone
+        self._doubts = doubts
+        self.restored = _with_arrow_headers(table)
+
+    def unchanged(self, *, is_chosen: bool) -> tuple[Any, pa.Table]:
+        table = self.restored
+        if "value" in table.column_names and _is_numpy_null(table["value"]):
+            table = table.drop_columns("value").append_column("value", pa.nulls(len(table)))
+        _check_record_columns(table, self._key or "key")
+        values = table["value"]
+        self._doubts[b"text"] = not is_chosen and _is_text(values.type)
+        return (values if self._is_tombstone is None else self._encoded(values.to_pylist(), to_bytes)), table
+
+    def as_objects(self, *, is_chosen: bool) -> tuple[Any, pa.Table]:
+        table, names = self._table, self._table.column_names
+        rows = (table.drop_columns("key") if self._key is None and "key" in names else table).to_pylist()
+        if self._key not in (None, "key") and "key" in names:
+            for row in rows:
+                if isinstance(row["key"], bytes):  # the new key replaces it, and JSON has no bytes
+                    del row["key"]
+        if not is_chosen and "value" in names and _RECORD_COLUMNS.issuperset(names):
+            value = table["value"]
+            self._doubts[b"null"] = pa.types.is_null(value.type) or _is_numpy_null(value)
+            self._doubts[b"objects"] = _is_object(value.type)
+        fields = table.select([name for name in names if name not in _RECORD_COLUMNS - {"value"}])
+        if not is_chosen and fields.column_names != ["value"]:
+            self._check_for_tombstones(fields)
+        self._check_for_floats(fields)
+        return self._encoded(rows, _json_object), pa.table({})
+
+    def as_json_values(self) -> tuple[Any, pa.Table]:
+        column = _column(self._table, "value", "write with value_format='json_value'")
+        if others := set(self._table.column_names) - _RECORD_COLUMNS - {self._key}:
+            raise InvalidError(
+                f"value_format='json_value' would lose the column '{min(others)}': drop it, or move it into 'value'."
+            )
+        values = [None] * len(column) if _is_numpy_null(column) else column.to_pylist()
+        has_marks = self._is_tombstone is not None  # only the marks can tell JSON's null from a tombstone
+        encoded = self._encoded(values, lambda value: _json(value) if has_marks or value is not None else None)
+        return encoded, _without_schema_ids(self.restored)
+
+    def as_fields(self, avro: "AvroFormat | None") -> tuple[Any, pa.Table]:
+        declared = avro.field_names if avro else ()
+        of_record = [
+            field.name
+            for field in self.restored.schema
+            if field.name not in (*declared, "value") and _is_record_column(field.name, field.type)
+        ]
+        is_only_key = avro is not None and self._key is not None and self._key not in (*declared, *of_record)
+        fields = self._table.drop_columns([*of_record, *([self._key] if is_only_key else [])])
+        self._check_for_tombstones(fields)
+        self._check_for_floats(fields)
+        rows = fields.to_pylist() if fields.num_columns else [{}] * len(self._keys)
+        values = self._encoded(rows, avro.encoder() if avro else _json_object)
+        return values, _without_schema_ids(self.restored.select(of_record))
+
+    def _encoded(self, rows: list[Any], encode: Callable[[Any], bytes | None]) -> list[bytes | None]:
+        marks = self._is_tombstone or [False] * len(rows)
+        return [None if is_tombstone else encode(row) for row, is_tombstone in zip(rows, marks, strict=True)]
+
+    def _check_for_tombstones(self, fields: pa.Table) -> None:
+        """Detect keyed rows that look like decoded tombstones, unless the caller marks tombstones."""
+        if self._is_tombstone is None and fields.num_columns:
+            is_empty = reduce(pc.and_, (column.is_null(nan_is_null=True) for column in fields.columns))
+            rows = pc.indices_nonzero(is_empty).to_pylist()
+            self._doubts[b"tombstone"] = any(self._keys[row] is not None for row in rows)
+
+    def _check_for_floats(self, fields: pa.Table) -> None:
+        self._doubts[b"floats"] = next((name for name in fields.column_names if _had_integers(fields[name])), False)
+
+
+def _had_integers(column: pa.ChunkedArray) -> bool:
+    """Return whether a column looks like integers after a NumPy batch: whole floats beside NaN, or rounded ones."""
+    if not pa.types.is_float64(column.type):
+        return False
+    floats = column.drop_null().to_numpy()
+    sizes = np.abs(floats[~np.isnan(floats)])
+    if not len(sizes) or sizes.max() > 2.0**64 or (sizes != np.floor(sizes)).any():
+        return False
+    return bool(len(sizes) < len(floats) or sizes.max() > EXACT_FLOAT_MAX)
+
+
+def _is_numpy_null(column: pa.ChunkedArray) -> bool:
+    """Return whether a column may have had the null type, which a NumPy batch turns into float32 NaNs."""
+    return bool(pa.types.is_float32(column.type) and pc.all(pc.is_nan(column)).as_py())
+
+
+def _without_schema_ids(table: pa.Table) -> pa.Table:
+    """Remove the header with the original value's schema id, with which consumers would decode the new value."""
+    if "headers" not in table.column_names:
+        return table
+    kept = [each and [pair for pair in each if pair["key"] != VALUE_ID_HEADER] for each in table["headers"].to_pylist()]
+    return table.drop_columns("headers").append_column("headers", pa.array(kept, SCHEMA.field("headers").type))
 
 
 def _check_record_columns(table: pa.Table, key_name: str) -> None:
@@ -185,6 +364,13 @@ def _is_record_column(name: str, type_: pa.DataType) -> bool:
     return name == "key"
 
 
+def _is_object(type_: pa.DataType) -> bool:
+    """Return whether the type can be that of parsed JSON objects. Most of Ray's operations turn them into structs."""
+    from ray.data.extensions import ArrowPythonObjectType  # Serve's replicas do not need Ray Data
+
+    return isinstance(type_, ArrowPythonObjectType) or pa.types.is_struct(type_)
+
+
 def _is_binary(type_: pa.DataType) -> bool:
     return bool(pa.types.is_binary(type_) or pa.types.is_large_binary(type_))
 
@@ -202,12 +388,37 @@ def to_bytes(value: Any) -> bytes | None:
 
 def _json(value: Any) -> bytes:
     try:
-        text: bytes = orjson.dumps(value, default=_plain, option=orjson.OPT_SERIALIZE_NUMPY)
+        return _dumps(value)
     except TypeError as error:
         raise InvalidError(
             f"A row cannot be written as JSON: {error}. Change that column, or give the record's bytes as 'value'."
         ) from None
-    return text
+
+
+def _json_object(row: Mapping[str, Any]) -> bytes:
+    """Like ``_json``, but the error names the column."""
+    with suppress(TypeError):
+        return _dumps(row)
+    for name, value in row.items():
+        try:
+            _dumps(value)
+        except TypeError as error:
+            remedy = (
+                "pass value_format='json_fields' to copy the headers" if name == "headers" else "convert it to text"
+            )
+            raise InvalidError(f"Column '{name}' cannot be written as JSON: {error}. Drop it, or {remedy}.") from None
+    return _json(row)
+
+
+def _dumps(value: Any) -> bytes:
+    try:
+        return orjson.dumps(value, default=_plain, option=orjson.OPT_SERIALIZE_NUMPY)
+    except TypeError as error:
+        if "64-bit" in str(error):  # only the standard module writes larger integers
+            with suppress(ValueError):
+                text = json.dumps(value, default=_plain, allow_nan=False, ensure_ascii=False, separators=(",", ":"))
+                return text.encode()
+        raise
 
 
 def _plain(value: Any) -> Any:

@@ -27,7 +27,7 @@ from raylog.registry.subjects import context_of
 from raylog.values.column_types import MisfitError, WriterSchema
 from raylog.values.registered import RegisteredSchema, registered_schema
 
-_HEADER: Final = "__value_schema_id"
+VALUE_ID_HEADER: Final = "__value_schema_id"
 _NUMBER_BYTES: Final = (4, 8)
 _GUID_BYTES: Final = 16
 _REFERENCES_MAX: Final = 500
@@ -46,7 +46,7 @@ def schema_id(value: bytes) -> tuple[int | UUID, int]:
     raise MisfitError("The value does not begin with the number of a schema.")
 
 
-def with_ids(values: pa.Array, headers: pa.Array, header: str = _HEADER) -> pa.Array:
+def with_ids(values: pa.Array, headers: pa.Array, header: str = VALUE_ID_HEADER) -> pa.Array:
     """Return the record values with their schema ids in front, where the decoders expect them.
 
     Some serialisers put the id in a record header instead. The last such header is prepended to the record's value.

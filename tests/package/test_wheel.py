@@ -37,11 +37,11 @@ _USES_OF_EXTRAS = {
 }
 _MODULES_OF_EXTRAS = (
     "raylog.bucket.record_table",
-    "raylog.console.avro_encoder",
     "raylog.data.",
     "raylog.registry.formats.",
     "raylog.storage.stores.clouds.",
     "raylog.tables.",
+    "raylog.values.avro_encoder",
 )
 _IMPORT_ALL_EXCEPT = """
 import importlib, pkgutil, raylog, sys

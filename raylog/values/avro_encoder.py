@@ -1,4 +1,4 @@
-"""Encodes JSON as Avro, for the records that users produce.
+"""Encodes JSON as Avro, for the records that users produce in the console or write from a dataset.
 
 The JSON has the form in which the console displays Avro: bytes in base64, dates and times in ISO 8601, decimals as
 strings, and unions without a wrapper. This module checks and converts it, and fastavro writes the result.
@@ -57,28 +57,45 @@ class _MismatchError(Exception):
 def encode_avro(schema: Resolved, value: object) -> bytes:
     """Encode parsed JSON whose fractions are decimals. Raises InvalidError with a clause that names the invalid
     field."""
-    named: dict[str, Any] = {}
-    try:
-        for _, text in schema.imports:
-            fastavro.parse_schema(json.loads(without_comments(text)), named_schemas=named)
-        # Only a record keeps its named types in fastavro. A record with one field is encoded like that field.
-        fields = [{"name": "value", "type": json.loads(without_comments(schema.text))}]
-        wrapper: Any = fastavro.parse_schema({"type": "record", "name": "RaylogValue", "fields": fields}, named)
-    except Exception as error:  # fastavro's errors have no common base class
-        raise InvalidError(f"the schema cannot be used ({error})") from error
-    root = wrapper["fields"][0]["type"]
-    try:
-        datum = _Converter(named).datum(root, value, "")
-    except _MismatchError as error:
-        raise InvalidError(str(error)) from None
-    if root == "bytes":  # Confluent's serialisers write a value of this schema without its length
-        return bytes(datum)
-    output = io.BytesIO()
-    fastavro.schemaless_writer(output, wrapper, {"value": datum})
-    return output.getvalue()
+    return AvroEncoder(schema).encode(value)
 
 
-class _Converter:
+class AvroEncoder:
+    """Encodes many values with one schema. The methods raise InvalidError with a clause that gives the reason."""
+
+    def __init__(self, schema: Resolved, converter: "type[JsonConverter] | None" = None) -> None:
+        self._converter = converter or JsonConverter
+        self._named: dict[str, Any] = {}
+        try:
+            for _, text in schema.imports:
+                fastavro.parse_schema(json.loads(without_comments(text)), named_schemas=self._named)
+            # Only a record keeps its named types in fastavro. A record with one field is encoded like that field.
+            fields = [{"name": "value", "type": json.loads(without_comments(schema.text))}]
+            wrapper = {"type": "record", "name": "RaylogValue", "fields": fields}
+            self._wrapper: Any = fastavro.parse_schema(wrapper, self._named)
+        except Exception as error:  # fastavro's errors have no common base class
+            raise InvalidError(f"the schema cannot be used ({error})") from error
+        self._root = self._wrapper["fields"][0]["type"]
+
+    @property
+    def field_names(self) -> list[str] | None:
+        """The names of the schema's fields, or None if the schema is not a record."""
+        root = {} if isinstance(self._root, list) else JsonConverter(self._named).schema_of(self._root)
+        return [field["name"] for field in root["fields"]] if "fields" in root else None
+
+    def encode(self, value: object) -> bytes:
+        try:
+            datum = self._converter(self._named).datum(self._root, value, "")
+        except _MismatchError as error:
+            raise InvalidError(str(error)) from None
+        if self._root == "bytes":  # Confluent's serialisers write a value of this schema without its length
+            return bytes(datum)
+        output = io.BytesIO()
+        fastavro.schemaless_writer(output, self._wrapper, {"value": datum})
+        return output.getvalue()
+
+
+class JsonConverter:
     """Converts JSON values to the data that fastavro writes. The methods raise _MismatchError."""
 
     def __init__(self, named: Mapping[str, Schema], *, reads_defaults: bool = False) -> None:
@@ -93,13 +110,13 @@ class _Converter:
             key = (id(type_), id(value), path)
             if key not in self._unions:
                 try:
-                    self._unions[key] = self._union([self._schema(each) for each in type_], value, path)
+                    self._unions[key] = self._union([self.schema_of(each) for each in type_], value, path)
                 except _MismatchError as error:
                     self._unions[key] = error
             if isinstance(self._unions[key], _MismatchError):
                 raise self._unions[key]
             return self._unions[key]
-        schema = self._schema(type_)
+        schema = self.schema_of(type_)
         match schema["type"], value:
             case "record" | "error", dict():
                 return self._record(schema, value, path)
@@ -114,7 +131,7 @@ class _Converter:
         except (ValueError, ArithmeticError):
             raise _MismatchError(path, f"must be {_expected(schema)}") from None
 
-    def _schema(self, type_: Any) -> Schema:
+    def schema_of(self, type_: Any) -> Schema:
         schema: Schema = {"type": type_} if isinstance(type_, str) else type_
         return self._named.get(schema["type"], schema)
 
@@ -127,7 +144,7 @@ class _Converter:
             if name in value:
                 datum[name] = self.datum(field["type"], value[name], f"{path}.{name}")
             elif "default" in field:
-                defaults = _Converter(self._named, reads_defaults=True)
+                defaults = JsonConverter(self._named, reads_defaults=True)
                 datum[name] = defaults.datum(field["type"], field["default"], f"{path}.{name}")
             else:
                 raise _MismatchError(f"{path}.{name}", "is missing")

@@ -5,9 +5,9 @@ from decimal import Decimal
 
 import pytest
 
-from raylog.console.avro_encoder import encode_avro
 from raylog.model.errors import InvalidError
 from raylog.registry.schema import AVRO, Resolved
+from raylog.values.avro_encoder import encode_avro
 from raylog.values.registered import registered_schema
 
 
