@@ -62,7 +62,7 @@ class _TracedArray(np.ndarray):
 
 class NumpyBatch:
     def __init__(self, rows: pa.Table) -> None:
-        self.arrays: dict[str, Any] = BlockAccessor.for_block(rows).to_numpy()
+        self.arrays: Any = BlockAccessor.for_block(rows).to_numpy()
         """The batch to pass to the model."""
         self._sources = {name: _Source(rows[name]) for name in rows.column_names if not _is_exact(rows[name])}
         for name, source in self._sources.items():
@@ -99,9 +99,9 @@ def _original(column: Any) -> pa.ChunkedArray | None:
     return column.source.values.take(column.rows) if is_unchanged else None
 
 
-def table_of(batch: Any) -> pa.Table:
+def table_of(output: Any) -> pa.Table:
     """Convert a batch in any of Ray's formats into a table, as Ray does."""
-    return BlockAccessor.for_block(BlockAccessor.batch_to_block(batch)).to_arrow()
+    return BlockAccessor.for_block(BlockAccessor.batch_to_block(output)).to_arrow()
 
 
 def _is_exact(column: pa.ChunkedArray) -> bool:
