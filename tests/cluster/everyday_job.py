@@ -88,14 +88,15 @@ def check_copies(topics: Topics) -> None:
         rd.write_topic(rd.read_topic(source), output, **marks)
 
 
-def check_warnings_of_later_batches(topics: Topics) -> None:
-    def two_batches(_):
-        yield pa.table({"key": ["a"], "amount": [1]})
-        yield pa.table({"key": ["a"], "amount": pa.array([None], pa.int64())})
+def check_warnings_of_later_blocks(topics: Topics) -> None:
+    def two_blocks(_):
+        for amount in 1, None:
+            yield pa.table({"topic": ["x" * 2000], "key": ["a"], "amount": pa.array([amount], pa.int64())})
 
-    rows = ray.data.range(1).map_batches(two_batches, batch_format="pyarrow")
+    rows = ray.data.from_items([0])
+    rows.context.target_max_block_size = 1000  # each row fills a block, but Ray merges their small records
     with pytest.warns(UserWarning, match="tombstone_column="):
-        rd.write_topic(rows, topics.new())
+        rd.write_topic(rows.map_batches(two_blocks, batch_format="pyarrow"), topics.new(), value_format="json_fields")
 
 
 def check_several_topics(topics: Topics) -> None:
