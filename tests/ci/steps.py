@@ -78,6 +78,7 @@ _SECONDS = {
     "chaos/zones-object": 360,
     "soak": 690,
     "test-cluster": 45,
+    "test-cluster/data_jobs": 230,
     "test-cluster/default_producers": 150,
     "test-cluster/failed_constructors": 120,
     "test-cluster/head_zone": 300,
