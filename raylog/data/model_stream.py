@@ -31,7 +31,7 @@ from raylog.data.numpy_batches import NumpyBatch, table_of
 from raylog.data.read import read_topic
 from raylog.data.streams import OffsetReset, Progress, due_windows, stream_topics
 from raylog.data.write import OutputFormat
-from raylog.data.write_rows import Records, ValueFormat, records_of
+from raylog.data.write_rows import Records, ValueFormat, records_of, with_unmarked_warning
 from raylog.model.errors import InvalidError
 
 if TYPE_CHECKING:
@@ -125,17 +125,37 @@ class ModelActor:
         self._key = key
         self._value_format = value_format
         self._tombstone_column = tombstone_column
+        self._traces_arrays = True
         self._runner = asyncio.Runner()
 
     def apply(self, rows: pa.Table) -> list[pa.Table]:
         """Call the model, which may be async or a generator, and serialise its output into Kafka records."""
+        try:
+            tables = self._call(rows)
+        except TypeError:
+            if self._batch_format != "numpy" or not self._traces_arrays:
+                raise
+            self._traces_arrays = False  # some libraries, such as orjson, reject subclasses of NumPy's array
+            tables = self._call(rows)
+        records = [records_of(each, self._key, self._value_format, self._tombstone_column) for each in tables]
+        if tables and self._has_unmarked_tombstones(rows, tables):
+            records[0] = with_unmarked_warning(records[0], str(self._tombstone_column))
+        return records
+
+    def _has_unmarked_tombstones(self, rows: pa.Table, tables: list[pa.Table]) -> bool:
+        """Return whether the model seems to have kept the rows of tombstones, but not the column that marks them."""
+        name = self._tombstone_column
+        if name not in rows.column_names or name in tables[0].column_names:
+            return False
+        return sum(map(len, tables)) == len(rows) and any(rows[name].to_pylist())
+
+    def _call(self, rows: pa.Table) -> list[pa.Table]:
         if self._batch_format == "numpy":
-            numpy_batch = NumpyBatch(rows)
+            numpy_batch = NumpyBatch(rows, is_traced=self._traces_arrays)
             batch, to_arrow = numpy_batch.arrays, numpy_batch.to_arrow
         else:
             batch, to_arrow = BlockAccessor.for_block(rows).to_batch_format(self._batch_format), table_of
-        tables = map(to_arrow, self._runner.run(complete(self._model(batch))))
-        return [records_of(each, self._key, self._value_format, self._tombstone_column) for each in tables if len(each)]
+        return [table for table in map(to_arrow, self._runner.run(complete(self._model(batch)))) if len(table)]
 
 
 class _ActorPool:

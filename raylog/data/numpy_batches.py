@@ -6,15 +6,17 @@ such array also remembers its rows, even if the model renames, filters or reorde
 the model's output, the original Arrow values replace it.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
 import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 from ray.data.block import BlockAccessor
 
 from raylog.data.write_rows import EXACT_FLOAT_MAX
+from raylog.values.column_types import is_list
 
 
 @dataclass(slots=True)
@@ -61,11 +63,12 @@ class _TracedArray(np.ndarray):
 
 
 class NumpyBatch:
-    def __init__(self, rows: pa.Table) -> None:
+    def __init__(self, rows: pa.Table, *, is_traced: bool = True) -> None:
+        """Unless ``is_traced``, the arrays are plain ones, and only integers are restored."""
         self.arrays: Any = BlockAccessor.for_block(rows).to_numpy()
         """The batch to pass to the model."""
         self._sources = {name: _Source(rows[name]) for name in rows.column_names if not _is_exact(rows[name])}
-        for name, source in self._sources.items():
+        for name, source in self._sources.items() if is_traced else ():
             self.arrays[name] = _TracedArray.of(self.arrays[name], source, np.arange(len(rows)))
 
     def to_arrow(self, output: Any) -> pa.Table:
@@ -84,9 +87,10 @@ class NumpyBatch:
     def _with_integers(self, table: pa.Table) -> dict[str, pa.ChunkedArray]:
         """Return the table's columns, with integers in place of the floats of an integer column of the same name."""
         columns = dict(zip(table.column_names, table.columns, strict=True))
-        for name, source in self._sources.items():
-            if name in columns and pa.types.is_integer(source.values.type) and pa.types.is_float64(columns[name].type):
-                columns[name] = _integers_by_value(source, columns[name])
+        sources = {name: each for name, each in self._sources.items() if pa.types.is_integer(each.values.type)}
+        for name, source in sources.items():
+            if name in columns and pa.types.is_float64(columns[name].type):
+                columns[name] = _integers_by_value(source, columns[name], sources.values())
         return columns
 
 
@@ -109,20 +113,20 @@ def _is_exact(column: pa.ChunkedArray) -> bool:
     type_ = column.type
     if pa.types.is_integer(type_) or pa.types.is_floating(type_):
         return not column.null_count
+    if is_list(type_) and pa.types.is_float32(type_.value_type):  # as Python floats, they would gain digits in JSON
+        return not (column.null_count or pc.list_flatten(column).null_count)
     return type_ in (pa.string(), pa.binary(), pa.bool_())
 
 
-def _integers_by_value(source: _Source, column: pa.ChunkedArray) -> pa.ChunkedArray:
+def _integers_by_value(source: _Source, column: pa.ChunkedArray, sources: Iterable[_Source]) -> pa.ChunkedArray:
     """Find the integers behind floats that have lost their rows, as in a model's loop. Returns the floats unless each
-    of them stands for exactly one integer."""
-    given, floats = source.to_numpy(), column.to_numpy()
+    of them stands for exactly one integer, because the model may have reordered rows or mixed the ``sources``."""
+    floats = column.to_numpy()
     if source.is_operand and (np.abs(floats) >= EXACT_FLOAT_MAX).any():  # id + 1 is the same float as id
         return column
-    if np.array_equal(floats, given, equal_nan=True):
-        return source.values
-    integers: dict[float, set[int | None]] = {}
-    for number, integer in zip(given.tolist(), source.values.to_pylist(), strict=True):
-        integers.setdefault(number, set()).add(integer)
+    integers: dict[float, set[int | None]] = {float(own): set() for own in source.values.drop_null().to_pylist()}
+    for integer in (integer for each in sources for integer in each.values.drop_null().to_pylist()):
+        integers.get(float(integer), set()).add(integer)
     found = [{None} if np.isnan(number) else integers.get(number, set()) for number in floats.tolist()]
     if any(len(each) != 1 for each in found):
         return column

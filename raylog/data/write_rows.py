@@ -68,6 +68,8 @@ _WARNINGS: Final = {
     "tombstones: pass value_format='json_value' to write the column itself, or value_format='json' to confirm this.",
     b"tombstone": "Rows whose fields are all null are written as values, not as tombstones, so their keys are not "
     "deleted: pass tombstone_column='deleted' to both the read and the write, and keep that column.",
+    b"unmarked": "The model's output lacks the column '{}', so tombstones are written as values and their keys are not "
+    "deleted: return that column too.",
     b"keyless": "Some tombstones have no key, so they delete nothing: fill the column '{}' in those rows.",
     b"float key": "The key column '{}' holds floats, so the key 7 is written as 7.0, to another partition: pass "
     "batch_format='pyarrow' to keep integers beside nulls, or convert the column to text.",
@@ -175,6 +177,11 @@ def records_of(
     return pa.table({"key": keys, "value": values, "headers": headers, "timestamp": times}, schema=schema)
 
 
+def with_unmarked_warning(records: pa.Table, tombstone_column: str) -> pa.Table:
+    """Make the write of these records warn that their rows have lost the column that marks tombstones."""
+    return records.replace_schema_metadata({**(records.schema.metadata or {}), b"unmarked": tombstone_column})
+
+
 def _column(table: pa.Table, name: str, purpose: str) -> pa.ChunkedArray:
     if name not in table.column_names:
         raise InvalidError(f"There is no column '{name}' to {purpose}: choose from {', '.join(table.column_names)}.")
@@ -277,9 +284,15 @@ class _Rows:
         return [None if is_tombstone else encode(row) for row, is_tombstone in zip(rows, marks, strict=True)]
 
     def _check_for_tombstones(self, fields: pa.Table) -> None:
-        """Detect keyed rows that look like decoded tombstones, unless the caller marks tombstones."""
+        """Detect keyed rows that look like decoded tombstones, unless the caller marks tombstones.
+
+        A last column that is true may be the mark that the read has added.
+        """
         if self._is_tombstone is None and fields.num_columns:
-            is_empty = reduce(pc.and_, (column.is_null(nan_is_null=True) for column in fields.columns))
+            are_empty = [column.is_null(nan_is_null=True) for column in fields.columns]
+            if len(are_empty) > 1 and pa.types.is_boolean((last := fields.columns[-1]).type):
+                are_empty[-1] = last.fill_null(True)
+            is_empty = reduce(pc.and_, are_empty)
             rows = pc.indices_nonzero(is_empty).to_pylist()
             self._doubts[b"tombstone"] = any(self._keys[row] is not None for row in rows)
 

@@ -58,6 +58,8 @@ def test_nulls_that_became_nan_are_null() -> None:
         ({"key": ["a"], "n": [None]}, {}, [b"tombstone"]),
         ({"key": ["a"], "n": [None]}, {"value_format": "json"}, []),
         ({"key": ["a"], "n": [None], "m": [1]}, {}, []),
+        ({"key": ["a"], "n": [None], "gone": [True]}, {}, [b"tombstone"]),
+        ({"key": ["a"], "n": [None], "gone": [False]}, {}, []),
         ({"key": [None], "n": [None]}, {}, []),
         ({"n": [None], "gone": [True]}, {"key": "n", "tombstone_column": "gone"}, [b"keyless"]),
         ({"key": [7.0], "n": [1]}, {}, [b"float key"]),

@@ -6,6 +6,7 @@ from datetime import UTC, date, datetime
 from typing import Any
 
 import numpy as np
+import orjson
 import pandas as pd
 import pyarrow as pa
 import pytest
@@ -67,7 +68,40 @@ def test_pandas_batches_keep_their_values_too(values: list) -> None:
 
 @pytest.mark.parametrize("model", [pd.DataFrame, lambda batch: {"a": list(batch["a"])}])
 def test_integers_survive_another_container(model: Any) -> None:
-    assert written(model, [A, None, B]) == (as_json([A, None, B]), [])
+    assert written(model, [A, None, 2 * B]) == (as_json([A, None, 2 * B]), [])
+
+
+@pytest.mark.parametrize(
+    "model",
+    [
+        lambda batch: pd.DataFrame(batch).sort_values("rank")[["a"]],
+        lambda batch: {"a": np.where(batch["rank"] == 1, batch["b"], np.nan)},
+    ],
+    ids=["sorted", "from another column"],
+)
+def test_a_float_that_fits_several_integers_becomes_none_of_them(model: Any) -> None:
+    records = output_of(model, pa.table({"a": [A, B, None], "b": [None, B + 1, None], "rank": [2, 1, 3]}))
+    assert not any(isinstance(json.loads(value)["a"], int) for value in records["value"].to_pylist())
+    assert list(records.schema.metadata) == [b"floats"]
+
+
+def test_a_library_that_takes_only_plain_arrays_still_works() -> None:
+    def model(batch):
+        assert orjson.dumps(batch["a"], option=orjson.OPT_SERIALIZE_NUMPY) == b"[7.0,null]"
+        return batch
+
+    assert written(model, [7, None]) == (["7", "null"], [])
+
+
+def test_an_embedding_keeps_its_digits() -> None:
+    assert written(lambda batch: batch, pa.array([[0.1, 0.2]], pa.list_(pa.float32()))) == (["[0.1,0.2]"], [])
+
+
+@pytest.mark.parametrize(("kept", "warnings"), [(slice(None), [b"unmarked"]), (slice(1), [])])
+def test_a_model_that_drops_only_the_mark_of_tombstones_is_warned(kept: slice, warnings: list[bytes]) -> None:
+    rows = pa.table({"key": ["a", "b"], "n": [1.5, None], "gone": [False, True]})
+    records = output_of(lambda batch: {"key": batch["key"][kept], "n": batch["n"][kept]}, rows, tombstone_column="gone")
+    assert [each for each in records.schema.metadata or () if each != b"tombstone"] == warnings
 
 
 def test_a_loop_that_skips_rows_keeps_the_integers_or_warns() -> None:
