@@ -42,6 +42,7 @@ nav:
       - concepts/overview.md
       - concepts/wal-classes.md
       - concepts/guarantees.md
+      - concepts/redirects.md
       - concepts/differences-from-kafka.md
       - concepts/glossary.md
   - Guides:
@@ -65,6 +66,7 @@ nav:
       - guides/testing.md
       - guides/monitoring.md
       - guides/console.md
+      - guides/tuning.md
       - guides/scaling.md
       - guides/drain.md
       - guides/upgrade.md

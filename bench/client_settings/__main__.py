@@ -71,7 +71,7 @@ def client_settings(
     ] = None,
     seconds: Annotated[float, typer.Option(min=1.0, help="Seconds to measure each producer for.")] = 8.0,
     rounds: Annotated[int, typer.Option(min=1, help="Number of runs per case. The median is reported.")] = 1,
-    page: Annotated[bool, typer.Option(help="Update the table in docs/clients.md after a complete run.")] = True,
+    page: Annotated[bool, typer.Option(help="Update docs/guides/tuning.md after a complete run.")] = True,
 ) -> None:
     """Measure one producer of each client library with several settings, on both kinds of WAL."""
     libraries = _matching([*PROGRAMS], only)

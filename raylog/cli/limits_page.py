@@ -83,7 +83,7 @@ go. These are the known exceptions:
 These cannot be configured:
 
 - A gateway handles 16 requests of a connection concurrently, apart from Produce, offset commits and rebalances.
-- A gateway measures the [waits](clients.md#transaction-timeouts) of 10,000 transactional producers at a time.
+- A gateway measures the [waits](guides/tuning.md#transaction-timeouts) of 10,000 transactional producers at a time.
 - Coordinators see about the first 30,000 bytes of a client id.
 - A group can have 10,000 member ids that are assigned but not yet used. Further joins get GROUP_MAX_SIZE_REACHED.
 - The subscriptions and assignments of a classic group's generation can take 16 MiB in total.

@@ -23,7 +23,7 @@ bucket or a busy node, which other checks report."""
 _BUCKET_BYTES_PER_S: Final = 40e6
 _VOLUME_BYTES_PER_S: Final = 100e6
 """Per-connection rates that model the time a client needs to build and send its requests. They are fitted to the Java
-client's results in docs/clients.md."""
+client's results in docs/guides/tuning.md."""
 _CLIENT_BYTES_PER_S: Final = 100e6
 """The maximum throughput of one client across all of its connections."""
 _VOLUME_S: Final = 0.002
@@ -31,7 +31,7 @@ _VOLUME_S: Final = 0.002
 _GAIN_MIN: Final = 1.5
 """The minimum speed-up worth recommending. Smaller gains are within the estimate's error."""
 _BROKERS: Final = 12
-"""The number of virtual broker ids to recommend. docs/clients.md has measurements with it."""
+"""The number of virtual broker ids to recommend. docs/guides/tuning.md has measurements with it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

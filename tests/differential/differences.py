@@ -1,7 +1,7 @@
 """Every allowed difference between the responses of Raylog and Kafka.
 
-docs/concepts/differences-from-kafka.md has the same sentences, which a test checks. Add an entry only for behaviour
-that is intended and harms no client.
+docs/compatibility.md has the same sentences, which a test checks. Add an entry only for behaviour that is intended and
+harms no client.
 """
 
 from collections.abc import Callable

@@ -25,7 +25,7 @@ def test_a_topic_has_the_replication_factor_that_was_asked_for(tool) -> None:
 
 def test_a_rollback_file_works_after_its_repeated_replicas_are_removed(tool, tmp_path) -> None:
     """The limits of kafka-reassign-partitions with more replicas than brokers, and the workaround in
-    docs/clients.md."""
+    docs/guides/scaling.md."""
     plan, topics = tmp_path / "plan.json", tmp_path / "topics.json"
     topics.write_text(json.dumps({"version": 1, "topics": [{"topic": "orders"}]}))
     with running(tmp_path, zones=("east", "west")) as cluster:

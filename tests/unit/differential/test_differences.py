@@ -9,8 +9,8 @@ from tests.differential.pair import mismatches
 
 
 def test_the_manual_lists_exactly_the_allowed_differences():
-    page = (ROOT / "docs/concepts/differences-from-kafka.md").read_text("utf-8")
-    _, *items = page.split("## Protocol details\n")[1].split("\n## ")[0].split("\n- ")
+    page = (ROOT / "docs/compatibility.md").read_text("utf-8")
+    _, *items = page.split("### Differences that the differential test allows\n")[1].split("\n#")[0].split("\n- ")
     assert [" ".join(item.split()) for item in items] == [difference.says for difference in DIFFERENCES]
 
 
