@@ -90,7 +90,7 @@ def _allowed_offsets(
             | {(each.offset, each.offset) for each in in_flight if (each.group, each.partition) == (group, partition)}
         )
     copied_before_s = fork.acknowledged_before_s if fork.complete_s <= acknowledged_before_s else -math.inf
-    if acknowledged_before_s < fork.complete_s or fork.is_forced:
+    if acknowledged_before_s < fork.complete_s:
         allowed.add(_NO_OFFSET)  # before its promotion, a standby may lack even the offsets that its primary inherited
     # An offset beyond the end of the copied partition moves back to that end, which lies between these two.
     end_min = 0 if fork.is_forced else ancestor.certain_end(partition, copied_before_s)

@@ -115,8 +115,8 @@ def test_a_copy_has_an_offset_from_the_time_of_its_fork(parent):
     assert accepted_offsets(branch_of(parent)) == [2, 3]
 
 
-@pytest.mark.parametrize(("is_forced", "accepted"), [(False, [2]), (True, [-1, 0, 1, 2])])
-def test_only_a_forced_promotion_may_lower_an_offset_that_the_primary_inherited(parent, is_forced, accepted):
+@pytest.mark.parametrize(("is_forced", "accepted"), [(False, [2]), (True, [0, 1, 2])])
+def test_only_a_forced_promotion_may_lower_an_inherited_offset_and_none_may_lose_it(parent, is_forced, accepted):
     for time_s in (4, 5, 25):
         consume(parent, time_s)
     fork = Fork(acknowledged_before_s=-math.inf, sent_before_s=30.0, is_atomic=False, is_forced=is_forced)
