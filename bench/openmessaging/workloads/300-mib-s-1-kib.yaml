@@ -1,0 +1,20 @@
+name: 300 MiB/s in batches of 1 KiB
+
+topics: 1
+partitionsPerTopic: 1000
+
+# With 70 bytes of batch and record headers, each record is a batch of 1 KiB.
+messageSize: 954
+producerRate: 307200
+producersPerTopic: 120
+keyDistributor: NO_KEY
+useRandomizedPayloads: true
+randomBytesRatio: 1.0
+randomizedPayloadPoolSize: 100
+
+subscriptionsPerTopic: 2
+consumerPerSubscription: 36
+consumerBacklogSizeGB: 0
+
+warmupDurationMinutes: 5
+testDurationMinutes: 15
