@@ -23,11 +23,10 @@ def known_arguments(
 ) -> dict[str, Any]:
     """Return the ``read_args`` of a call to ``function`` that Ray or a function in ``also_for`` takes, and warn about
     each of the others."""
-    takers = (function, *also_for, ray.data.read_datasource)
     known = {
         name
-        for taker in takers
-        for name, parameter in inspect.signature(taker).parameters.items()
+        for callee in (function, *also_for, ray.data.read_datasource)
+        for name, parameter in inspect.signature(callee).parameters.items()
         if parameter.kind is parameter.KEYWORD_ONLY
     }
     for name in sorted(read_args.keys() - known):
@@ -38,8 +37,8 @@ def known_arguments(
 def _remedy(name: str, known: set[str]) -> str:
     if name in ("partition", "partitions"):
         return "to select partitions, filter the rows by the column 'partition'"
-    for meant in get_close_matches(_EQUIVALENTS.get(name, name), known, 1, 0.7):
-        if meant in ("start", "end") and "group" in known:
-            return "a stream resumes at its group's offsets, which 'raylog groups reset-offsets' sets"
-        return f"pass {meant}= instead"
-    return "remove it"
+    if not (similar := get_close_matches(_EQUIVALENTS.get(name, name), known, 1, 0.7)):
+        return "remove it"
+    if similar[0] in ("start", "end") and "group" in known:
+        return "a stream resumes at its group's offsets, which 'raylog groups reset-offsets' sets"
+    return f"pass {similar[0]}= instead"

@@ -68,8 +68,9 @@ class NumpyBatch:
         self.arrays: Any = BlockAccessor.for_block(rows).to_numpy()
         """The batch to pass to the model."""
         self._sources = {name: _Source(rows[name]) for name in rows.column_names if not _is_exact(rows[name])}
-        for name, source in self._sources.items() if is_traced else ():
-            self.arrays[name] = _TracedArray.of(self.arrays[name], source, np.arange(len(rows)))
+        if is_traced:
+            for name, source in self._sources.items():
+                self.arrays[name] = _TracedArray.of(self.arrays[name], source, np.arange(len(rows)))
 
     def to_arrow(self, output: Any) -> pa.Table:
         """Convert a batch that the model returned into a table."""
