@@ -120,8 +120,7 @@ class ControllerActor:
         self._controller = controller
         rounds = asyncio.ensure_future(
             collect_in_rounds(
-                RayCollection(setup.config, placement).collect,
-                controller.led_partitions,
+                partial(controller.collect_garbage, RayCollection(setup.config, placement).collect),
                 clock=setup.clock,
                 interval_s=setup.limits.garbage.interval_s,
                 log=setup.log,

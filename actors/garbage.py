@@ -32,31 +32,30 @@ class RayCollection:
         self._config = config
         self._placement = placement
 
-    async def collect(self, led: frozenset[TopicPartition]) -> None:
+    async def collect(self, led: frozenset[TopicPartition], served_ms: int | None) -> None:
         """Run one round of garbage collection in a Ray task.
 
-        ``led`` holds the partitions that may have records. As a safety check, the round deletes nothing if one of them
-        appears in no leader's log or handover.
-
-        Raises the errors of ``raylog.deletion.past.collect_bucket``, or RetryError if the task was lost.
+        The arguments and errors are those of ``raylog.deletion.past.collect_bucket``. Also raises RetryError if the
+        task was lost.
         """
-        submit = partial(submit_task, collect_in_task, self._config, led, **self._placement())
+        arguments = (led,) if served_ms is None else (led, served_ms)  # the node may run an earlier release
+        submit = partial(submit_task, collect_in_task, self._config, *arguments, **self._placement())
         await task_result(submit, "The garbage collection task was lost")
 
 
-def collect_in_task(config: ClusterConfig, led: frozenset[TopicPartition]) -> Outcome:
+def collect_in_task(config: ClusterConfig, led: frozenset[TopicPartition], served_ms: int | None = None) -> Outcome:
     """Run one garbage collection round inside a Ray task. Errors are returned in the ``Outcome``."""
-    return outcome_of(lambda: _collect(config, led))
+    return outcome_of(lambda: _collect(config, led, served_ms))
 
 
-async def _collect(config: ClusterConfig, led: frozenset[TopicPartition]) -> int:
+async def _collect(config: ClusterConfig, led: frozenset[TopicPartition], served_ms: int | None) -> int:
     setup = set_up_role(config, "garbage", this_node().name)
     keep_for_controller(setup)
     from raylog.deletion.past import collect_bucket
 
     async with await setup.open_store(is_proven=True) as store:
         collected = await collect_bucket(
-            store, led=led, clock=setup.clock, rng=setup.rng, limits=setup.limits, logger=setup.log
+            store, led=led, served_ms=served_ms, clock=setup.clock, rng=setup.rng, limits=setup.limits, logger=setup.log
         )
     return collected.deleted
 

@@ -50,7 +50,7 @@ from raylog.controller.partners.keeper import PartnerKeeper
 from raylog.controller.placement.node import Node
 from raylog.controller.placement.node_leaders import shown_brokers
 from raylog.controller.placement.rules import missing_wal_class_error
-from raylog.controller.rounds import TableRounds
+from raylog.controller.rounds import Collect, TableRounds
 from raylog.controller.routes import RouteService
 from raylog.controller.scaling.scaler import Scaler
 from raylog.controller.standby_posts import status_without_standby
@@ -432,6 +432,12 @@ class Controller:
         Raises RetryError if the controller is not serving.
         """
         return self._serving().metadata.durable.ever_led()
+
+    async def collect_garbage(self, collect: Collect) -> None:
+        """Run one round of garbage collection with ``collect``, and tell it what the logs do not show. Raises the
+        errors of ``collect``, and RetryError if the bucket is unavailable or the controller is not serving."""
+        served_ms = await self._serving().leader_keeper.served_ms()
+        await collect(self.led_partitions(), served_ms)
 
     async def follow_erasure(self) -> None:
         """Publish the latest survey of deleted records as metrics, and start the idle leaders that it has work for.

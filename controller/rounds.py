@@ -45,8 +45,8 @@ _PAUSE_FACTOR = 10
 _LONG_ROUND_S = 60.0
 """A round of at least this duration counts towards the interval. Paced deletes can fill much of it."""
 
-Collect = Callable[[frozenset[TopicPartition]], Awaitable[None]]
-"""Runs one garbage collection (``raylog.deletion.collector``), given the partitions that may hold records."""
+Collect = Callable[[frozenset[TopicPartition], int | None], Awaitable[None]]
+"""Runs one garbage collection, given the ``led`` and ``served_ms`` of ``raylog.deletion.collector.collect_garbage``."""
 Floors = Callable[[], Awaitable[Mapping[str, int]]]
 """Returns the slot up to which each fenced log may be garbage-collected. While the result is unchanged, there is little
 new garbage. Raises RetryError."""
@@ -254,8 +254,7 @@ def _delay_s(override: str | None) -> float:
 
 
 async def collect_in_rounds(
-    collect: Collect,
-    led: Callable[[], frozenset[TopicPartition]],
+    collect: Callable[[], Awaitable[None]],
     *,
     clock: Clock,
     interval_s: float,
@@ -265,8 +264,6 @@ async def collect_in_rounds(
     after_round: Callable[[], Awaitable[None]] | None = None,
 ) -> None:
     """Run the garbage collector (``collect``) every ``interval_s``, until cancelled.
-
-    ``led`` returns the partitions whose data must be kept; if it raises RetryError, that collection is skipped.
 
     ``floors`` returns the slot up to which each fenced log may be deleted. It is polled every ``look_s`` seconds, and a
     change triggers an early collection. If ``look_s`` is None, there are no early collections.
@@ -278,7 +275,7 @@ async def collect_in_rounds(
     while True:
         began_s, is_postponed = clock.monotonic(), False
         try:
-            await collect(led())
+            await collect()
         except RetryError as error:
             log.info("garbage collection postponed to the next round", extra=fields(reason=error))
             watch.known = {}  # make the next poll trigger another round

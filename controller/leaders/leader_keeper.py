@@ -18,11 +18,13 @@ from raylog.controller.placement.node_leaders import home, surplus
 from raylog.controller.placement.rules import unneeded_leaders
 from raylog.controller.ports import LeaderSite
 from raylog.model.errors import RetryError
-from raylog.model.features import INDEX_PAGES_SINCE
+from raylog.model.features import INDEX_PAGES_SINCE, KEPT_UPLOADS_SINCE
 from raylog.model.ids import LeaderId
 from raylog.model.runtime.logs import fields
 from raylog.model.runtime.tasks import gather
-from raylog.storage.keys import DELETIONS_PREFIX
+from raylog.model.wal_kinds import wal_kind_of
+from raylog.storage.keys import DELETIONS_PREFIX, own_clock_probe_key
+from raylog.storage.store_clock import store_now_ms
 from raylog.storage.stores.object_store import first_object
 
 _RELEASE_S_MAX: Final = 20.0
@@ -91,6 +93,21 @@ class LeaderKeeper:
         state = self._metadata.durable
         expected = (id_ for id_ in state.leaders if state.is_needed(id_) and id_ not in self._suspended)
         return set(filter(self.watch.is_silent, expected))
+
+    async def served_ms(self) -> int | None:
+        """Return a time on the bucket's clock since which every running leader with an object WAL has sent a heartbeat.
+
+        A leader that is down may have left a slot in flight, which can join its log until the next writer opens it. The
+        garbage collector keeps the uploads that such a slot could reference. Returns None if no leader takes uploads,
+        or until the upgrade is finished. Raises RetryError if the bucket is unavailable.
+        """
+        context = self._context
+        classes = {name for name, url in context.rules.wal_urls.items() if wal_kind_of(url) == "object"}
+        if not classes or self._metadata.version < KEPT_UPLOADS_SINCE:
+            return None
+        now_ms = await store_now_ms(context.store, own_clock_probe_key(context.rng.getrandbits(64)))
+        silences_s = (self.watch.silence_s(id_) for id_, site in self._sites().items() if site.wal_class in classes)
+        return int(max(0, now_ms - 1000 * max(silences_s, default=0.0)))
 
     def startable_sites(self) -> dict[LeaderId, LeaderSite]:
         """Return the node and WAL with which to start each leader that should be running. Leaders whose WAL is on an

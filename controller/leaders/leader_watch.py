@@ -5,6 +5,7 @@ it, and fences it through the bucket. If a process has started without registeri
 next one starts elsewhere.
 """
 
+import math
 from collections.abc import Callable, Collection, Mapping
 from typing import Final
 
@@ -45,16 +46,24 @@ class LeaderWatch(RoleWatch[LeaderId]):
         """Leaders whose failover must be retried because the replacement failed to start, each with the nodes that were
         unreachable at the time. A heartbeat timeout would not always trigger the retry: a leader that has only lost
         access to the bucket keeps sending heartbeats."""
+        self._called_at_s: dict[LeaderId, float] = {}
+        """The boot time of each leader's last heartbeat. Unlike the watch's own times, no restart or pause moves it."""
         self.away: frozenset[str] = frozenset()
         """The start ids of unreachable nodes, on which no process can come up. Set by ``NodeKeeper``."""
 
     def record_heartbeat(self, leader_id: LeaderId, partition_count: int = 0) -> None:
         """Record a heartbeat: the leader has registered or started a poll."""
+        self._called_at_s[leader_id] = self._clock.boottime()
         self.note_heartbeat(leader_id, partition_count * _PATIENCE_PER_PARTITION_S)
+
+    def silence_s(self, leader_id: LeaderId) -> float:
+        """Return the time since the leader's last heartbeat, which is infinite if this controller has had none."""
+        return self._clock.boottime() - self._called_at_s.get(leader_id, -math.inf)
 
     def forget(self, key: LeaderId) -> None:
         super().forget(key)
         self._pending_failovers.pop(key, None)
+        self._called_at_s.pop(key, None)
 
     def mark_down(self, leader_id: LeaderId) -> None:
         """Count a leader as unavailable until its next heartbeat, as when its node is gone."""
@@ -68,7 +77,7 @@ class LeaderWatch(RoleWatch[LeaderId]):
         self._sites |= sites
         for leader_id in sites:
             if leader_id not in self._roles:  # it registered with an earlier controller
-                self.record_heartbeat(leader_id)
+                self.note_heartbeat(leader_id)
             self.mark_down(leader_id)
         done = await gather(*(self._check(id_, self._roles[id_], now_s, is_doomed=True) for id_ in sites))
         self._pending_failovers |= {

@@ -22,7 +22,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Set
 from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass, field
-from itertools import compress
+from itertools import compress, filterfalse
 from typing import Final
 
 from raylog.bucket.source import Source
@@ -53,9 +53,10 @@ from raylog.model.runtime.logs import RoleLogger, fields
 from raylog.storage.checkpoint import latest_checkpoint
 from raylog.storage.in_parallel import in_parallel
 from raylog.storage.key_set import KeySet
-from raylog.storage.keys import METADATA_PREFIX, NEEDED_BY_BRANCHES_PREFIX, leader_prefix
+from raylog.storage.keys import METADATA_PREFIX, NEEDED_BY_BRANCHES_PREFIX, leader_prefix, object_name
 from raylog.storage.store_clock import store_now_ms
 from raylog.storage.stores.object_store import ObjectMeta, ObjectStore
+from raylog.storage.upload import uploaded_at_ms
 
 _LOG_CONCURRENCY: Final = 16
 _DELETE_CONCURRENCY: Final = 8
@@ -98,18 +99,21 @@ async def collect_garbage(
     limits: Limits,
     logger: RoleLogger,
     past: Past = _NO_PAST,
+    served_ms: int | None = None,
 ) -> Collected:
     """Run one round of garbage collection, and return how much was deleted. The round also writes checkpoints for
     leader logs that have no partitions left, so that a later round can delete their slots.
 
     ``led`` lists the partitions that the controller knew to be durably adopted before this round. As a safety check,
     each must be found in some leader's log or handover, unless its topic has been deleted since. ``past`` describes
-    the history to retain for branches and restores.
+    the history to retain for branches and restores. ``served_ms`` is a time on the store's clock since which every
+    leader that takes uploads has been seen serving. Uploads age only until then.
 
     Raises RetryError if that check fails or the bucket is unavailable. Also raises CorruptError. After an error, some
     or all of the garbage remains.
     """
-    this = _Round(store, led=led, clock=clock, rng=rng, limits=limits, past=past, now_ms=await store_now_ms(store))
+    now_ms = await store_now_ms(store)
+    this = _Round(store, led=led, clock=clock, rng=rng, limits=limits, past=past, now_ms=now_ms, served_ms=served_ms)
     await forget_deletions(store, aged_before_ms=this.aged_before_ms)
     try:
         candidates = await list_candidates(
@@ -140,6 +144,7 @@ class _Round:
     past: Past
     now_ms: int
     """The store's time at the start of the round. All ages are measured from it, however long the round takes."""
+    served_ms: int | None = None
     stale_s: float = 0.0
     """The boot time after which the latest marks are too old to delete by."""
     vacant_ends: Mapping[LeaderId, int] = field(default_factory=dict)
@@ -187,6 +192,15 @@ class _Round:
             )
         self.led = set(self.led) - missing  # a long round may outlast the slots that record the deletions
 
+    def may_gain_reference(self, doomed: Doomed) -> bool:
+        """Return whether this is an upload that a slot in flight may reference. A serving leader has no overdue slot,
+        but the last slots of a leader that is down can arrive at any time until its successor opens the log."""
+        return (
+            doomed.reason is Reason.UNREFERENCED_UPLOAD
+            and self.served_ms is not None
+            and uploaded_at_ms(object_name(doomed.key).number) > self.served_ms - _grace_ms(self.limits)
+        )
+
     async def pinned(self) -> list[KeySet]:
         """Return the objects that branches, restores and the retained history need. Call this after ``mark``."""
         needed = await needed_by_branches(self.store, aged_before_ms=self.aged_before_ms, past_ms=self.past_ms)
@@ -202,7 +216,7 @@ class _Round:
         """
         store = self.store
         await _check_past_is_covered(store, self.past, self.now_ms)
-        doomed = _without(doomed, await self.pinned())
+        doomed = _without(list(filterfalse(self.may_gain_reference, doomed)), await self.pinned())
         if intent := await put_intent(store, (one.key for one in doomed), self.rng):
             try:
                 if _size_bytes(doomed) >= self.paced.step_bytes and not (await store.head(intent[0])).size:

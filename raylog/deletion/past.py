@@ -30,15 +30,18 @@ async def collect_bucket(
     rng: Random,
     limits: Limits,
     logger: RoleLogger,
+    served_ms: int | None = None,
 ) -> Collected:
     """Run one round of garbage collection that preserves the history retained for branches and restores, and return how
     much was deleted. Some rounds also survey the deleted records that remain (``raylog.deletion.survey``).
 
-    ``led`` lists the partitions that may hold records. As a safety check, each must be found in the bucket.
+    ``collect_garbage`` describes ``led`` and ``served_ms``.
     Raises RetryError if the round must be postponed, and CorruptError if the bucket is damaged.
     """
     past = await _past(store, clock, rng, limits)
-    collected = await collect_garbage(store, led=led, clock=clock, rng=rng, limits=limits, logger=logger, past=past)
+    collected = await collect_garbage(
+        store, led=led, clock=clock, rng=rng, limits=limits, logger=logger, past=past, served_ms=served_ms
+    )
     await survey_if_due(store, led=led, clock=clock, rng=rng, limits=limits, logger=logger)
     return collected
 

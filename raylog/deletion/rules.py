@@ -8,7 +8,7 @@ In doubt, an object is kept. These objects may be deleted once they are older th
 - a checkpoint, if its log has such a later checkpoint;
 - a segment that no partition's index refers to, unless a leader has announced it as compaction output since its newest
   checkpoint;
-- an upload that no partition's index refers to;
+- an upload that no partition's index refers to. The collector also keeps those for a leader that is down;
 - a handover that no log refers to;
 - the objects that a self-test has left.
 

@@ -60,6 +60,9 @@ acquire all that the gateway has read."""
 ALL_QUOTAS_SINCE: Final = 16
 """The first version with quotas other than byte rates. Earlier roles would not enforce them, and earlier controllers
 would fail the calls that carry one."""
+KEPT_UPLOADS_SINCE: Final = 16
+"""The first version in which garbage collection keeps uploads for a leader that is down. Earlier tasks would fail on
+that argument."""
 
 FEATURES_BY_VERSION: Final = {
     6: "manual replica assignments, replication factors, per-broker settings, client metrics subscriptions",

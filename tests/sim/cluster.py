@@ -159,7 +159,7 @@ class SimCluster:
 
     async def collect_garbage(self) -> None:
         """Run an additional round of garbage collection. Raises RetryError if it gives up."""
-        await self._garbage.collect(self.controller.role.led_partitions())
+        await self.controller.role.collect_garbage(self._garbage.collect)
 
     def replaced_leaders(self) -> list[Process]:
         """Return the leader processes that run beside a successor, or that are starting although they were removed.
@@ -407,8 +407,7 @@ class SimCluster:
         """Collect garbage until the controller exits, as the controller's actor does."""
         rounds = asyncio.ensure_future(
             collect_in_rounds(
-                self._garbage.collect,
-                controller.led_partitions,
+                partial(controller.collect_garbage, self._garbage.collect),
                 clock=self._roles.clock(process),
                 interval_s=self.shape.limits.garbage.interval_s,
                 log=role_logger("controller"),

@@ -46,19 +46,22 @@ class GarbageTasks:
         self._trace = trace
         self._failures = failures
 
-    async def collect(self, led: frozenset[TopicPartition]) -> None:
+    async def collect(self, led: frozenset[TopicPartition], served_ms: int | None) -> None:
         """Run one round. Raises the errors of ``collect_bucket``, and RetryError if the task was lost."""
         told: asyncio.Future[None] = self._loop.create_future()
-        process = self._start(ROLE, lambda process: self._life(process, led, told))
+        process = self._start(ROLE, lambda process: self._life(process, led, served_ms, told))
         process.on_death.append(partial(self._lost, told))
         await told
 
-    async def _life(self, process: Process, led: frozenset[TopicPartition], told: "asyncio.Future[None]") -> None:
+    async def _life(
+        self, process: Process, led: frozenset[TopicPartition], served_ms: int | None, told: "asyncio.Future[None]"
+    ) -> None:
         error: RaylogError | None = None
         try:
             collected = await collect_bucket(
                 self._roles.store(process),
                 led=led,
+                served_ms=served_ms,
                 clock=self._roles.clock(process),
                 rng=self._roles.rng(process),
                 limits=self._limits,

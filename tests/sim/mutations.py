@@ -361,7 +361,7 @@ def young_ones_are_listed() -> Any:
 def garbage_is_listed_before_it_is_marked() -> Iterator[None]:
     """The garbage collector lists candidates after marking, and ignores the slot numbers that would protect them."""
 
-    async def collect(store: Any, *, led: Any, clock: Any, rng: Any, limits: Any, logger: Any) -> collector.Collected:
+    async def collect(store: Any, *, led: Any, clock: Any, rng: Any, limits: Any, **_: Any) -> collector.Collected:
         leaders = (await list_candidates(store, aged_before_ms=0)).leaders
         marks = (await collector._mark(store, leaders, led, clock=clock, rng=rng, limits=limits)).logs
         marks = {prefix: replace(mark, checkpoint_slot=1 << 62) for prefix, mark in marks.items()}

@@ -87,6 +87,13 @@ class RequestFaults:
     def arm(self, trap: Trap) -> None:
         self._traps.append(trap)
 
+    def stall(self, process: str, seconds: float) -> None:
+        """Delay all bucket requests that a process sends within ``seconds`` until the end of that time."""
+        until_s = self._now_s() + seconds
+        self._stalls[process, ""] = (until_s, False)
+        self._over_at_s = max(self._over_at_s, until_s)
+        self._trace.event("delay", f"{process} bucket: all requests stall for {seconds:.3f} s")
+
     def disarm(self) -> None:
         """Remove the traps. Delays that have begun continue."""
         self._traps.clear()

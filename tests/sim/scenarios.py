@@ -65,6 +65,7 @@ from tests.sim.upload_scenarios import (
     SKEWED_UPLOADS_SHAPE,
     ZONES_SHAPE,
     late_references,
+    late_slots,
     skewed_uploads,
     zones,
 )
@@ -459,6 +460,7 @@ SCENARIOS = {
     "resting": (RESTING_SHAPE, resting),
     "zones": (ZONES_SHAPE, zones),
     "late_references": (LATE_REFERENCES_SHAPE, late_references),
+    "late_slots": (LATE_REFERENCES_SHAPE, late_slots),
     "lost_uploaders": (SHARED_UPLOADS_SHAPE, lost_uploaders),
     "hung_uploaders": (SHARED_UPLOADS_SHAPE, hung_uploaders),
     "skewed_uploads": (SKEWED_UPLOADS_SHAPE, skewed_uploads),

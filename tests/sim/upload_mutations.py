@@ -90,7 +90,7 @@ def young_uploads_are_kept() -> Iterator[None]:
         others = plan_sweep(listing, marks, now_ms=now_ms, grace_ms=grace_ms)
         return [doomed for doomed in others if doomed.reason is not Reason.UNREFERENCED_UPLOAD] + uploads
 
-    with patch.object(collector, "plan_sweep", plan), young_ones_are_listed():
+    with patch.object(collector, "plan_sweep", plan), young_ones_are_listed(), _leaders_are_not_awaited():
         yield
 
 
@@ -112,7 +112,7 @@ def upload_ages_go_by_the_stores_clock() -> Iterator[None]:
         yield
 
 
-@mutation(anomaly=UNREADABLE, directed="late_references")
+@mutation(anomaly=UNREADABLE, directed="late_slots")
 def slots_that_name_uploads_are_in_time() -> Iterator[None]:
     """A leader writes a slot without a deadline, even if the slot references uploads."""
     right = WriteBuffer.add
@@ -122,6 +122,17 @@ def slots_that_name_uploads_are_in_time() -> Iterator[None]:
 
     with patch.object(WriteBuffer, "add", add):
         yield
+
+
+@mutation(anomaly=UNREADABLE, directed="late_slots")
+def uploads_wait_for_a_leader_that_is_down() -> Iterator[None]:
+    """The garbage collector deletes uploads while a dead leader's slot may still be in flight."""
+    with _leaders_are_not_awaited():
+        yield
+
+
+def _leaders_are_not_awaited() -> Any:
+    return patch.object(collector._Round, "may_gain_reference", lambda self, doomed: False)
 
 
 @mutation(anomaly="has the producer's timestamps", directed="lost_zones")

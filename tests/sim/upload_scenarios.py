@@ -19,6 +19,7 @@ ZONES_SHAPE = Shape(
 """The grace period is far longer than any pause, because a process that pauses for much of it may reference deleted
 uploads."""
 _UPLOADS_GRACE_S = 4.0
+_POLL_S = 0.005
 LATE_REFERENCES_SHAPE = Shape(
     gateways=3,
     wal_classes=("object",),
@@ -28,8 +29,7 @@ LATE_REFERENCES_SHAPE = Shape(
         controller=replace(limits().controller, leader_silence_s_max=30.0),
     ),
 )
-"""A leader that pauses for longer than the grace period is not replaced, so only its deadline prevents it from
-referencing deleted uploads."""
+"""A leader that pauses for longer than the grace period is not replaced."""
 SKEWED_UPLOADS_SHAPE = replace(LATE_REFERENCES_SHAPE, clock_offsets_s=(600, -600, -1200))
 """Each node's clock differs from the store's and from the other nodes' by at least 150 grace periods, in both
 directions."""
@@ -76,6 +76,25 @@ async def late_references(run: Run) -> None:
         cluster.bucket.ambush = put_to_sleep
         await asyncio.sleep(seconds + 2.0)
     cluster.bucket.ambush = None
+
+
+async def late_slots(run: Run) -> None:
+    """Delay the PUT of a slot with references until their uploads are older than the grace period. Its leader exits at
+    the slot's deadline. The first time, a successor fences the slot. The second time, the successors stall too."""
+    cluster, seconds = run.cluster, 2 * _UPLOADS_GRACE_S
+    for stalls_successors in (False, True):
+        for _ in range(round(seconds / _POLL_S)):
+            await asyncio.sleep(_POLL_S)
+            if writer := next(filter(_has_references, cluster.leaders.values()), None):
+                cluster.faults.stall(writer.name, seconds)
+                break
+        earlier, end_s = set(cluster.leaders.values()), cluster.loop.time() + seconds
+        while (left_s := end_s - cluster.loop.time()) > 0:
+            for successor in [one for one in cluster.leaders.values() if stalls_successors and one not in earlier]:
+                earlier.add(successor)
+                cluster.faults.stall(successor.name, left_s + 0.5)
+            await asyncio.sleep(_POLL_S)
+        await asyncio.sleep(2.0)
 
 
 async def skewed_uploads(run: Run) -> None:

@@ -97,17 +97,15 @@ async def collect_for_ever(cluster: InProcessCluster) -> None:
     """As the controller's actor has it done."""
     roles: Any = cluster._running
 
-    async def collect(led: Any) -> None:
-        await collect_garbage(
-            roles._store, led=led, clock=cluster.clock, rng=cluster.rng, limits=LIMITS, logger=role_logger("garbage")
-        )
+    async def collect(led: Any, served_ms: int | None) -> None:
+        tools: Any = {"clock": cluster.clock, "rng": cluster.rng, "limits": LIMITS, "logger": role_logger("garbage")}
+        await collect_garbage(roles._store, led=led, served_ms=served_ms, **tools)
 
     async def floors() -> Any:
         return await collectable(roles._store, limits=LIMITS)
 
     await collect_in_rounds(
-        collect,
-        roles.controller._controller.led_partitions,
+        lambda: roles.controller._controller.collect_garbage(collect),
         clock=cluster.clock,
         interval_s=3600.0,
         log=role_logger("controller"),

@@ -2,16 +2,12 @@
 
 import asyncio
 import logging
-from uuid import UUID
 
 import pytest
 
 from raylog.controller.rounds import collect_in_rounds
 from raylog.model.errors import CorruptError, RetryError
-from raylog.model.ids import TopicId, TopicPartition
 from raylog.model.runtime.logs import role_logger
-
-LED = frozenset([TopicPartition(TopicId(UUID(int=1)), 0)])
 
 
 async def no_floors() -> dict[str, int]:
@@ -42,11 +38,9 @@ class StopAfter:
 
 
 async def test_rounds_continue_after_errors(caplog):
-    rounds: list[frozenset[TopicPartition]] = []
     errors = iter([RetryError("The bucket is away."), CorruptError("A slot is broken."), None])
 
-    async def collect(led):
-        rounds.append(led)
+    async def collect():
         if error := next(errors):
             raise error
 
@@ -54,35 +48,15 @@ async def test_rounds_continue_after_errors(caplog):
     with caplog.at_level(logging.INFO, "raylog"), pytest.raises(asyncio.CancelledError):
         await collect_in_rounds(
             collect,
-            lambda: LED,
             clock=clock,
             interval_s=100,
             log=role_logger("controller"),
             floors=no_floors,
             look_s=None,
         )
-    assert rounds == [LED] * 3
+    assert not list(errors)
     assert clock.slept == [10, 100, 100]
     assert [record.levelname for record in caplog.records] == ["INFO", "ERROR"]
-
-
-async def test_a_controller_that_is_not_serving_skips_the_round():
-    async def collect(led):
-        raise AssertionError("it is not known what is led")
-
-    def led():
-        raise RetryError("The controller is not serving.")
-
-    with pytest.raises(asyncio.CancelledError):
-        await collect_in_rounds(
-            collect,
-            led,
-            clock=StopAfter(2),
-            interval_s=100,
-            log=role_logger("controller"),
-            floors=no_floors,
-            look_s=None,
-        )
 
 
 async def test_on_a_disk_a_round_begins_as_soon_as_there_may_be_something_to_collect():
@@ -90,7 +64,7 @@ async def test_on_a_disk_a_round_begins_as_soon_as_there_may_be_something_to_col
     collected: list[float] = []
     news = {12: {"metadata/": 5}, 30: {"metadata/": 5, "leaders/000001/": 9}}
 
-    async def collect(_) -> None:
+    async def collect() -> None:
         collected.append(clock.monotonic())
         await clock.sleep(1)
 
@@ -101,7 +75,7 @@ async def test_on_a_disk_a_round_begins_as_soon_as_there_may_be_something_to_col
 
     with pytest.raises(asyncio.CancelledError):
         await collect_in_rounds(
-            collect, lambda: LED, clock=clock, interval_s=200, log=role_logger("controller"), floors=floors, look_s=3
+            collect, clock=clock, interval_s=200, log=role_logger("controller"), floors=floors, look_s=3
         )
     # Two rounds start because the floors changed, and the poll after a round waits ten times the round's duration. The
     # third starts after the interval, without a change.
@@ -112,7 +86,7 @@ async def test_on_a_disk_a_deferred_round_is_retried_without_further_changes():
     clock = StopAfter(20)
     collected: list[float] = []
 
-    async def collect(_) -> None:
+    async def collect() -> None:
         collected.append(clock.monotonic())
         if len(collected) == 1:
             raise RetryError("A topic has just been deleted.")
@@ -122,7 +96,7 @@ async def test_on_a_disk_a_deferred_round_is_retried_without_further_changes():
 
     with pytest.raises(asyncio.CancelledError):
         await collect_in_rounds(
-            collect, lambda: LED, clock=clock, interval_s=200, log=role_logger("controller"), floors=floors, look_s=3
+            collect, clock=clock, interval_s=200, log=role_logger("controller"), floors=floors, look_s=3
         )
     assert collected == [3, 6]
 
@@ -131,14 +105,12 @@ async def test_on_a_disk_a_deferred_round_is_retried_without_further_changes():
     ("took_s", "is_interrupted", "pause_s"), [(1500, False, 2100), (5000, False, 360), (600, True, 360)]
 )
 async def test_a_long_round_does_not_delay_the_next(took_s, is_interrupted, pause_s):
-    async def collect(_):
+    async def collect():
         await clock.sleep(took_s)
         if is_interrupted:
             raise RetryError("A branch is being created.")
 
     clock, log = StopAfter(3), role_logger("controller")
     with pytest.raises(asyncio.CancelledError):
-        await collect_in_rounds(
-            collect, lambda: LED, clock=clock, interval_s=3600, log=log, floors=no_floors, look_s=None
-        )
+        await collect_in_rounds(collect, clock=clock, interval_s=3600, log=log, floors=no_floors, look_s=None)
     assert clock.slept == [360, took_s, pause_s]

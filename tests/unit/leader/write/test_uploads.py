@@ -29,6 +29,7 @@ from raylog.storage.reference import (
     decode_reference,
     encode_reference,
 )
+from raylog.storage.store_clock import store_now_ms
 from raylog.storage.upload import UploadBatch, encode_upload, upload_number
 from tests.harness.clocks import ManualClock
 from tests.harness.later_store import LaterStore
@@ -359,7 +360,11 @@ async def test_garbage_collection_deletes_unreferenced_uploads(cluster: Any, kit
         assert (await send(client, kit, reference))[0] is ErrorCode.none
         orphans += await gateway.upload(kit.batch(b"orphan"), is_spread=is_spread)
     tools = {"clock": SystemClock(), "rng": Random(1), "limits": cluster.limits, "logger": role_logger("garbage")}
-    collected = await collect_garbage(LaterStore(cluster.store), led=(), **tools)
+    served_ms = await store_now_ms(cluster.store)
+    while_a_leader_is_down = await collect_garbage(LaterStore(cluster.store), led=(), served_ms=served_ms, **tools)
+    assert not while_a_leader_is_down.deleted
+    served_ms = await store_now_ms(LaterStore(cluster.store))
+    collected = await collect_garbage(LaterStore(cluster.store), led=(), served_ms=served_ms, **tools)
     assert collected.reasons == {Reason.UNREFERENCED_UPLOAD: 2}
     for orphan in orphans:
         with pytest.raises(NotFoundError):
