@@ -1,4 +1,4 @@
-"""Parses and applies filters on records, such as ``value.total > 10 and key = ann and headers.source = web``.
+"""Parses and applies filters on records, such as ``value.total > 10 and key = ann and .headers.source = web``.
 
 A filter is only ever compared with records, never evaluated as code. Numbers are compared as decimals, so 64-bit
 integers are exact.
@@ -19,7 +19,7 @@ _QUOTED: Final = r'"(?:[^"\\]|\\.)*"'
 _NAME: Final = rf'(?:{_QUOTED}|[^\s."\[\]=!<>]+)'
 _STEP: Final = re.compile(rf"\[(\d{{1,9}})\]|({_NAME})")
 _CONDITION: Final = re.compile(
-    rf"(?P<path>{_NAME}(?:\.{_NAME}|\[\d{{1,9}}\])*)(?P<operator>\s*(?:[=!<>]=|[=<>])\s*|\s+contains\s+)"
+    rf"(?P<path>\.?{_NAME}(?:\.{_NAME}|\[\d{{1,9}}\])*)(?P<operator>\s*(?:[=!<>]=|[=<>])\s*|\s+contains\s+)"
     rf"""(?P<literal>{_QUOTED}|[^\s"'=!<>][^\s"]*)(?:\s+and\s+|\Z)""",
     re.IGNORECASE,
 )
@@ -40,16 +40,12 @@ class Condition(NamedTuple):
     """A comparison of one field with a literal."""
 
     part: Part | Literal["record"]
-    """``record`` is the record's offset or one of its headers, unless the value has a field with that path."""
+    """``record`` is the record's offset or one of its headers, whose paths begin with a dot."""
     path: tuple[str | int, ...]
     """The field names and list indexes that lead to the field."""
     operator: str
     literal: str
     is_quoted: bool
-
-    def is_field_of(self, document: object) -> bool:
-        """Return whether a parsed key or value has the field, even if it is null."""
-        return any(isinstance(each, dict) and self.path[-1] in each for each in _fields_at(document, self.path[:-1]))
 
     def holds_for(self, document: object) -> bool:
         """Return whether the condition holds for a key or value that ``document_of`` has parsed.
@@ -99,10 +95,15 @@ def parse_filter(text: str) -> tuple[Condition, ...]:
                 "with =, !=, <, <=, >, >= or contains, and join them with 'and'."
             )
         path: list[str | int] = [int(index) if index else _text(name) for index, name in _STEP.findall(found["path"])]
-        is_of_record = _is_of_record(path, found["literal"])
+        is_of_record = found["path"].startswith(".")
+        if is_of_record and not _is_record_path(path):
+            raise InvalidError(
+                f"The filter is invalid at '{found['path']}': only .offset and .headers.NAME begin with a dot, so "
+                "write a field without it."
+            )
         conditions.append(
             Condition(
-                part="key" if path[0] == "key" else "record" if is_of_record else "value",
+                part="record" if is_of_record else "key" if path[0] == "key" else "value",
                 path=tuple(path[1:] if path[0] in ("key", "value") else path),
                 operator=found["operator"].strip().lower(),
                 literal=_text(found["literal"]),
@@ -120,10 +121,9 @@ def document_of(text: str) -> object:
     return text
 
 
-def _is_of_record(path: list[str | int], literal: str) -> bool:
-    """A record's offset is never null, so only a value's field is compared with that."""
+def _is_record_path(path: list[str | int]) -> bool:
     is_header = path[0] == "headers" and len(path) > 1 and all(isinstance(step, str) for step in path)
-    return is_header or (path == ["offset"] and literal != "null")
+    return is_header or path == ["offset"]
 
 
 def _header_fields(data: bytes | None) -> list[object]:

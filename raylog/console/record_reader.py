@@ -36,8 +36,6 @@ _PARTITION_BYTES_MAX: Final = 1 << 20
 _DESCRIBE_PRODUCERS: Final = 61
 _READ_COMMITTED: Final = 1
 _PARTS: Final[tuple[Part, ...]] = ("key", "value")
-_BINARY: Final = object()
-"""Stands for a key or value that is neither text nor decodable, and so satisfies no condition."""
 
 Bounds = Mapping[int, tuple[int, int]]
 """The start offset (inclusive) and end offset (exclusive) of each partition."""
@@ -332,15 +330,16 @@ class Wanted:
                 return False
         documents: dict[Part, object] = {}
         for condition in self.conditions:
-            part: Part = "key" if condition.part == "key" else "value"
-            if part not in documents:
-                data = getattr(record, part)
-                text = decoded.get(part) or ("null" if data is None else _as_text(data, is_whole=True))
-                documents[part] = _BINARY if text is None else document_of(text)
-            if condition.part == "record" and not condition.is_field_of(documents[part]):
+            if (part := condition.part) == "record":
                 holds = condition.holds_for_record(record.offset, record.headers)
             else:
-                holds = documents[part] is not _BINARY and condition.holds_for(documents[part])
+                if part not in documents:
+                    data = getattr(record, part)
+                    text = decoded.get(part) or ("null" if data is None else _as_text(data, is_whole=True))
+                    if text is None:
+                        return False
+                    documents[part] = document_of(text)
+                holds = condition.holds_for(documents[part])
             if not holds:
                 return False
         return True

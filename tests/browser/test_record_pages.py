@@ -236,13 +236,13 @@ async def test_records_are_filtered_by_header_and_offset_and_downloaded(cluster,
     async with started(tmp_path / "browser") as browser:
         page = await browser.open(f"{address}/records/events")
         await shows(page, ".records", "0:1299")
-        await apply_filter(page, "offset = 5")
+        await apply_filter(page, ".offset = 5")
         await page.wait_for(f"{PLACES} === '0:5'")
-        await apply_filter(page, "headers.source = web and offset < 5")
+        await apply_filter(page, ".headers.source = web and .offset < 5")
         await page.wait_for(f"{PLACES} === '0:4,0:2,0:0'")
         await check(page, "header-filter")
 
-        await apply_filter(page, "headers.source = web")
+        await apply_filter(page, ".headers.source = web")
         lines = await download("all", 10_000)
         assert [json.loads(line["value"]) for line in lines] == [
             {"number": number, "text": HOSTILE * 30} for number in range(1298, -1, -2)
@@ -251,7 +251,7 @@ async def test_records_are_filtered_by_header_and_offset_and_downloaded(cluster,
         assert await download("some", 510) == lines[:510]
         await shows(page, "body", "Downloaded 510 records, which is the maximum. More may match.")
 
-        for where, message in (("headers.source = none", "nothing to download"), ("offset =", "filter is invalid")):
+        for where, message in ((".headers.source = none", "nothing to download"), (".offset =", "filter is invalid")):
             await apply_filter(page, where)
             await _press(page, "Download results")
             await submit(page)

@@ -73,7 +73,7 @@ def test_a_download_has_each_match_once_and_in_full(shared_cluster, browser, new
         if source == "web":
             expected.append((number % 3, number // 3, value, 61))
     assert producer.flush(PATIENCE_S) == 0
-    lines = downloaded(browser, topic, where="headers.source = web", order=order, count=20)
+    lines = downloaded(browser, topic, where=".headers.source = web", order=order, count=20)
     found = [(line["partition"], line["offset"], line["value"], len(line["headers"])) for line in lines]
     assert sorted(found) == sorted(expected)
     offsets = [offset for partition, offset, *_ in found if partition == 0]

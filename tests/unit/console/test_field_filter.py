@@ -61,16 +61,16 @@ def record_matches(where: str, value: bytes | None) -> bool:
 @pytest.mark.parametrize(
     ("holds", "fails"),
     [
-        (f"offset = {2**62 + 5}", f"offset = {2**62 + 4}"),
-        ("offset > 5 and headers.source = web", "offset < 5 and headers.source = web"),
-        ("headers.source contains WE", "headers.Source = web"),
-        ("headers.via = b", "headers.via != a"),
-        ('headers.trace.id > 6 and headers."trace.id" = 7', "headers.trace = 7"),
-        ('headers.retry = true and headers.retry = "true"', "headers.retry = false"),
-        ("headers.raw != null", "headers.raw contains x"),
-        ("headers.none = null and headers.missing = null", "headers.source = null"),
-        ("headers.source != app", "value.headers.source = web"),
-        ("offset > 0", "offset != null"),
+        (f".offset = {2**62 + 5}", f".offset = {2**62 + 4}"),
+        (".offset > 5 and .headers.source = web", ".offset < 5 and .headers.source = web"),
+        (".headers.source contains WE", ".headers.Source = web"),
+        (".headers.via = b", ".headers.via != a"),
+        ('.headers.trace.id > 6 and .headers."trace.id" = 7', ".headers.trace = 7"),
+        ('.headers.retry = true and .headers.retry = "true"', ".headers.retry = false"),
+        (".headers.raw != null", ".headers.raw contains x"),
+        (".headers.none = null and .headers.missing = null", ".headers.source = null"),
+        (".headers.source != app", "value.headers.source = web"),
+        (".offset > 0", ".offset = null"),
     ],
 )
 def test_conditions_on_the_offset_and_headers(holds: str, fails: str, value: bytes | None) -> None:
@@ -88,9 +88,14 @@ def test_conditions_on_the_offset_and_headers(holds: str, fails: str, value: byt
         (b'{"headers": {"source": "app"}}', "headers.source = app", "headers.source = web"),
         (b'{"headers": [{"source": "app"}]}', "headers[0].source = app", "headers.source = web"),
         (b'{"headers": "web"}', "headers = web", "headers = null"),
+        (b'{"offset": 3}', ".offset > 3", ".offset = 3"),
+        (b"{}", "offset != 5", "offset > 3"),
+        (None, "headers.source = null", "headers.source = web"),
     ],
 )
-def test_a_values_own_field_takes_precedence(value: bytes, holds: str, fails: str) -> None:
+def test_only_a_leading_dot_selects_the_record_instead_of_its_value(
+    value: bytes | None, holds: str, fails: str
+) -> None:
     assert record_matches(holds, value)
     assert not record_matches(fails, value)
 
@@ -104,7 +109,10 @@ def test_values_that_are_not_json_objects() -> None:
 
 @pytest.mark.parametrize(
     "where",
-    ["id", "id =", "= 1", "a..b = 1", "a = b c", "a = 1 and", "a = 1 or b = 2", 'a = "b', r'a = "\x"', "a = 'b'"],
+    [
+        *("id", "id =", "= 1", "a..b = 1", "a = b c", "a = 1 and", "a = 1 or b = 2", 'a = "b', r'a = "\x"', "a = 'b'"),
+        *(".id = 1", ".key = a", ".headers = a", ".headers[0] = a", ".offset.line = 1"),
+    ],
 )
 def test_a_malformed_filter_is_explained(where: str) -> None:
     with pytest.raises(InvalidError, match="The filter is invalid at"):

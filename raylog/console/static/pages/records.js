@@ -55,9 +55,9 @@ export async function show(view) {
 
 /** Create the filter on fields. It applies on Enter, because a half-typed filter is invalid. */
 function fieldFilter(filters, change) {
-  const input = nameField({ placeholder: "Filter: value.user.id = 42 and headers.source = web", value: filters.where,
-    title: "Compare fields, headers.NAME or offset with =, !=, <, <=, >, >= or contains, and join conditions with 'and'. "
-      + "Press Enter to apply.",
+  const input = nameField({ placeholder: "Filter: value.user.id = 42 and .headers.source = web", value: filters.where,
+    title: "Compare fields, .headers.NAME or .offset with =, !=, <, <=, >, >= or contains, and join conditions with "
+      + "'and'. Press Enter to apply.",
     onchange: () => change({ where: input.value.trim() }) });
   return h("label", { class: "search where" }, unseen("Filter by field"), input);
 }
