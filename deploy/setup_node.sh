@@ -62,7 +62,11 @@ END
 }
 
 set_up_head() {
-    python3 -I ~/raylog-upload/actors/startup/cluster_token.py
+    # A cluster file that uploads to auth_token may just have overwritten the running cluster's token. Keeping that
+    # upload would reject the right token later, so on such a head only Ray's next start chooses the token.
+    if [ -e ~/.ray/cluster_token ] || [ -e ~/.ray/uploaded_token ]; then
+        python3 -I ~/raylog-upload/actors/startup/cluster_token.py
+    fi
     # Ray's file synchronisation deletes nothing, so the next upload needs an empty folder.
     rm -rf ~/raylog-build
     mv ~/raylog-upload ~/raylog-build

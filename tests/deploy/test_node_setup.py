@@ -7,6 +7,7 @@ import subprocess
 import pytest
 
 from raylog.actors.startup import ray_supervisor
+from raylog.actors.startup.cluster_token import use_cluster_token
 from tests.deploy.manifests import DEPLOY, load
 from tests.deploy.test_clusters import CLUSTERS, name_of
 from tests.harness.node_setup import Node
@@ -127,7 +128,9 @@ def _as_released_in_0_5(cluster):
     ],
     ids=lambda value: value if isinstance(value, str) else name_of(value),
 )
-def test_a_new_worker_gets_the_clusters_token_after_another_operators_ray_up(path, history, checkout, tmp_path, capfd):
+def test_a_new_worker_gets_the_clusters_token_after_another_operators_ray_up(
+    path, history, checkout, tmp_path, capfd, monkeypatch
+):
     cluster, first, second = load(path), tmp_path / "first", tmp_path / "second"
     for file in (first, second):
         file.write_text(secrets.token_hex(32))
@@ -135,6 +138,9 @@ def test_a_new_worker_gets_the_clusters_token_after_another_operators_ray_up(pat
     head.upload_token(first)
     if history != "upgraded release":  # whose setup did nothing about the token
         head.set_up_as_head(checkout)
+        with monkeypatch.context() as on_head:  # raylog ray start
+            on_head.setenv("HOME", str(head.home))
+            use_cluster_token(["--head", "--autoscaling-config=cluster.yaml"], {})
     assert "token" not in capfd.readouterr().err
 
     if history.startswith("upgraded"):
@@ -150,3 +156,18 @@ def test_a_new_worker_gets_the_clusters_token_after_another_operators_ray_up(pat
     for node in (head, worker):
         assert (node.home / ".ray/auth_token").read_text() == first.read_text()
         assert {file.read_text() for file in (node.home / ".ray").iterdir()} == {first.read_text()}
+
+
+def test_an_upgrade_with_the_earlier_file_and_a_wrong_token_can_be_repeated_with_the_right_one(checkout, tmp_path):
+    right, wrong = tmp_path / "right", tmp_path / "wrong"
+    for file in (right, wrong):
+        file.write_text(secrets.token_hex(32))
+    head = Node(_as_released_in_0_5(load(CLUSTERS[0])), tmp_path / "head")
+    head.upload_token(right)
+    for token in (wrong, right):  # ray up --no-restart
+        head.upload_token(token)
+        head.set_up_as_head(checkout)
+    worker = Node(head.config, tmp_path / "worker")
+    worker.set_up_as_worker(head)
+    for node in (head, worker):
+        assert {file.read_text() for file in (node.home / ".ray").iterdir()} == {right.read_text()}
