@@ -21,7 +21,6 @@ from bench.fleet.servers import source_tree
 from bench.harness import frame
 from raylog.model.errors import InvalidError
 from raylog.model.limits import Limits
-from tests.ci.steps import RELEASES
 from tests.released.sources import ROOT
 
 _SHAPE: Final = Shape()
@@ -44,10 +43,7 @@ def busy_nodes(
     *,
     wal: Annotated[list[Wal] | None, typer.Option(help="Measure only this WAL; 'relay' is a file WAL with it.")] = None,
     kib: Annotated[list[int] | None, typer.Option(min=1, max=512, help="A batch size instead of 64, 16 and 1.")] = None,
-    against: Annotated[
-        list[str] | None, typer.Option(help="A commit or compiled work tree to measure instead of the last release.")
-    ] = None,
-    alone: Annotated[bool, typer.Option("--alone", help="Measure no other version.")] = False,
+    against: Annotated[list[str] | None, typer.Option(help="A commit or compiled work tree to measure too.")] = None,
     tree: Annotated[str | None, typer.Option(help="A commit or work tree to measure instead of this tree.")] = None,
     interpreted: Annotated[bool, typer.Option("--interpreted", help="Run Raylog without compiled modules.")] = False,
     limit: Annotated[list[str] | None, typer.Option(help="NAME=VALUE, for all but the other versions.")] = None,
@@ -60,7 +56,7 @@ def busy_nodes(
     check: Annotated[bool, typer.Option("--check", help="Compare virtual with real time, on one small node.")] = False,
     profile: Annotated[Role | None, typer.Option(help="Profile one process of this role with py-spy.")] = None,
 ) -> dict[str, frame.Table]:
-    """Measure three busy nodes in three zones at the autoscaler's target load, beside the last release."""
+    """Measure three busy nodes in three zones at the autoscaler's target load."""
     if platform.libc_ver()[0] != "glibc":
         raise InvalidError("This benchmark replaces functions of glibc: run it on a Linux that has that library.")
     if members > partitions:
@@ -72,10 +68,7 @@ def busy_nodes(
         wal=Wal.RELAY,
         shape=Shape(partitions=partitions, producers=producers, members=members),
     )
-    if check:
-        plans = _in_both_times(own)
-    else:
-        plans = _with_versions(tree or "Raylog", own, [] if alone else against or [RELEASES[-1]])
+    plans = _in_both_times(own) if check else _with_versions(tree or "Raylog", own, against or [])
     results = Results(list(plans))
     with TemporaryDirectory() as folder:
         library = virtual_time.build(Path(folder))

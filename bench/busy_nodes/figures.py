@@ -60,30 +60,18 @@ class Results:
 
 
 def overview(table: Table) -> Table:
-    """Return the manual's table, which has a row for each WAL and batch size, and compares two versions at most."""
-    (_, _, *others), *rows = table
-    cells = {name: own for name, *own in rows}
-    versions = len(others) // 2
-    columns: list[tuple[str, tuple[str, ...], int]] = [
-        ("batches per s and node", ("batches per s and node",), 0),
-        (CPU, (CPU,), 0),
-        *([(others[versions], (CPU,), 1 + versions)] if others else []),
-        *(
-            (f"{name}: p50 / p99, ms", (f"{name}: p50, ms", f"{name}: p99, ms"), 0)
-            for name in ("produce", "end to end")
-        ),
-        (PRICE, (PRICE,), 0),
-        *([(f"price of {others[0]}", (PRICE,), 1)] if others else []),
-    ]
+    """Return the manual's table, which has the first cluster's figures in a row for each WAL and batch size."""
+    cells = {name: own for name, own, *_ in table[1:]}
+    columns: dict[str, tuple[str, ...]] = {name: (name,) for name in ("batches per s and node", CPU)}
+    for name in ("produce", "end to end"):
+        columns[f"{name}: p50 / p99, ms"] = (f"{name}: p50, ms", f"{name}: p99, ms")
+    columns[PRICE] = (PRICE,)
 
-    def cell(case: str, names: tuple[str, ...], index: int) -> str:
-        return " / ".join(cells[key][index] for name in names if (key := f"{case}: {name}") in cells)
+    def cell(case: str, names: tuple[str, ...]) -> str:
+        return " / ".join(cells[key] for name in names if (key := f"{case}: {name}") in cells)
 
     cases = dict.fromkeys(name.partition(": ")[0] for name in cells)
-    return [
-        ["", *(title for title, _, _ in columns)],
-        *([case, *(cell(case, names, index) for _, names, index in columns)] for case in cases),
-    ]
+    return [["", *columns], *([case, *(cell(case, names) for names in columns.values())] for case in cases)]
 
 
 def _cell(value: float | None) -> str:

@@ -24,13 +24,11 @@ from bench.harness import frame
 from bench.harness.report import number
 from bench.harness.servers import ServerError
 from raylog.lab.servers import kafka_server
-from tests.ci.steps import RELEASES
 from tests.released.sources import ROOT
 
 
 class Subject(StrEnum):
     TREE = "tree"
-    RELEASE = "release"
     KAFKA = "kafka"
 
 
@@ -70,7 +68,7 @@ def fleet(
     only: Annotated[list[Subject] | None, typer.Option(help="Measure only these servers.")] = None,
     wal: Annotated[list[Wal] | None, typer.Option(help="Measure only this WAL.")] = None,
     phase: Annotated[list[Phase] | None, typer.Option(help="Run only these phases.")] = None,
-    against: Annotated[str, typer.Option(help="The release: a commit, or a compiled work tree.")] = RELEASES[-1],
+    against: Annotated[str | None, typer.Option(help="A commit or compiled work tree to measure too.")] = None,
     tree: Annotated[str | None, typer.Option(help="A commit or work tree to measure instead of this tree.")] = None,
     interpreted: Annotated[bool, typer.Option("--interpreted", help="Run Raylog without compiled modules.")] = False,
     rounds: Annotated[int, typer.Option(min=1)] = 3,
@@ -80,12 +78,11 @@ def fleet(
     real_producers: Annotated[int, typer.Option(min=1, help="The real producers of each topic.")] = 2,
     warm_up: Annotated[int, typer.Option(min=0, help="Kafka's warm-up, in passes of about 600 requests.")] = 600,
 ) -> Mapping[str, frame.Table]:
-    """Measure the CPU time of 2,000 producers and 200 groups, beside the last release and Apache Kafka."""
+    """Measure the CPU time of 2,000 producers and 200 groups, beside Apache Kafka."""
     if sys.platform != "linux":
         raise ServerError("This benchmark reads Linux's CPU clocks: run it on Linux.")
     subjects, phases = only or list(Subject), phase or list(Phase)
-    versions = {Subject.TREE: tree, Subject.RELEASE: against}
-    chosen = [version for subject, version in versions.items() if subject in subjects]
+    chosen = [tree] * (Subject.TREE in subjects) + [against] * (against is not None)
     servers = _raylog_servers(chosen, wal or list(Wal), is_compiled=not interpreted)
     needs_rate = rate is None and bool({Phase.TARGET, Phase.REAL} & {*phases})
     if needs_rate and not servers:

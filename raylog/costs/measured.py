@@ -3,7 +3,7 @@
 - busy-nodes.csv has a file WAL's CPU time per batch, which ranges over its passes, and the relay's traffic.
 - cpu.csv has an object WAL's CPU time and the fixed cores, which range over its rounds.
 - traffic.csv and compaction-cpu.csv have requests and object compaction, which range over the middle half of the cases.
-- fleet-details.csv has an object WAL's small batches, consumers and commits.
+- fleet-cpu.csv has an object WAL's small batches, consumers and commits, from the same machine as cpu.csv.
 """
 
 from bisect import bisect_left

@@ -109,15 +109,13 @@ def test_the_table_divides_the_medians_of_the_passes() -> None:
     assert header == ["figure", "new", "old", "over old"]
     assert [f"relay 16 KiB: {CPU}", "500", "2,000", "0.25"] in rows
     assert [f"relay 16 KiB: {CPU} (range)", "300 to 1,100", "2,000 to 2,000", ""] in rows
-    titles, case = overview([header, *rows])
-    assert case == ["relay 16 KiB", "6,000", "500", "0.25", "10.0 / 10.0", "20.0 / 20.0", "", ""]
-    assert (titles[3], titles[-1]) == ("over old", "price of old")
+    assert overview([header, *rows])[1:] == [["relay 16 KiB", "6,000", "500", "10.0 / 10.0", "20.0 / 20.0", ""]]
 
 
 @pytest.mark.parametrize("limit", ["relay.ring_bytes", "relay.ring_bytes=much", "relay.rings=1"])
 def test_a_wrong_limit_is_refused_before_a_cluster_starts(limit: str) -> None:
     with pytest.raises(InvalidError, match=r"relay\.ring"):
-        busy_nodes(limit=[limit], alone=True, interpreted=True)
+        busy_nodes(limit=[limit], interpreted=True)
 
 
 @pytest.mark.long
@@ -140,7 +138,7 @@ def test_roles_that_share_a_cpu_each_see_the_utilisation_of_their_own_core(tmp_p
 )
 def test_each_wal_yields_its_figures(wal: Wal, expected: list[str], absent: list[str]) -> None:
     header, *rows = busy_nodes(
-        wal=[wal], kib=[16], alone=True, interpreted=True, rate=30, passes=1, partitions=12, producers=6, members=6
+        wal=[wal], kib=[16], interpreted=True, rate=30, passes=1, partitions=12, producers=6, members=6
     )["busy-nodes"]
     assert header == ["figure", "Raylog (interpreted)"]
     figures = {name.removeprefix(f"{wal} 16 KiB: "): float(cell.replace(",", "")) for name, cell in rows}

@@ -102,6 +102,7 @@ class Cluster:
         rules: dict[str, object] = {
             "wal_classes": ("file", "object"),
             "default_wal": "file",
+            "wal_urls": {},
             "leaders_per_class": 2,
             "broker_configs": {"offsets.topic.num.partitions": "4", "auto.leader.rebalance.enable": "false"},
         }

@@ -6,8 +6,10 @@ import logging
 import pytest
 
 from raylog.controller.rounds import collect_in_rounds
+from raylog.model.admin import NewTopic
 from raylog.model.errors import CorruptError, RetryError
 from raylog.model.runtime.logs import role_logger
+from raylog.storage.store_clock import CLOCK_SKEW_MS, store_now_ms
 
 
 async def no_floors() -> dict[str, int]:
@@ -114,3 +116,19 @@ async def test_a_long_round_does_not_delay_the_next(took_s, is_interrupted, paus
     with pytest.raises(asyncio.CancelledError):
         await collect_in_rounds(collect, clock=clock, interval_s=3600, log=log, floors=no_floors, look_s=None)
     assert clock.slept == [360, took_s, pause_s]
+
+
+@pytest.mark.parametrize(("leaders", "is_held"), [((1, 2), False), ((1,), True)])
+async def test_uploads_do_not_age_while_a_leader_that_takes_them_is_down(cluster, leader_endpoint, leaders, is_held):
+    controller = await cluster.start((), default_wal="object", wal_urls={"file": "file:///wal", "object": "object:"})
+    topics = [NewTopic(name="t", partitions=2), NewTopic(name="f", partitions=2, configs={"raylog.wal": "file"})]
+    assert not any(result.error_code for result in await controller.create_topics(topics, timeout_ms=0))
+    before_ms, told = await store_now_ms(cluster.store), []
+    for leader_id in leaders:  # those of the file WAL stay down
+        await controller.register_leader(leader_endpoint(leader_id))
+
+    async def collect(led, served_ms):
+        told.append(served_ms)
+
+    await controller.collect_garbage(collect)
+    assert told == [0] if is_held else told[0] >= before_ms - CLOCK_SKEW_MS

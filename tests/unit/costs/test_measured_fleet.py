@@ -11,7 +11,7 @@ from raylog.costs.measured import MEDIAN, TLS_ALLOWANCE
 
 
 def stored_us(figure, wal):
-    lines = (RESULTS / "fleet-details.csv").read_text(encoding="utf-8").splitlines()
+    lines = (RESULTS / "fleet-cpu.csv").read_text(encoding="utf-8").splitlines()
     cells = {row["figure"]: row[f"Raylog, {wal} WAL"] for row in csv.DictReader(lines)}
     return tuple(float(cells[f"{figure}: {role}, µs"].replace(",", "")) for role in ("gateway", "leaders"))
 
