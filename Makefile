@@ -276,7 +276,7 @@ BENCH_cpu    := bench.traffic.cpu
 BENCH_kafka  := bench --kafka
 BENCH_return := bench.cluster_return
 
-bench: $(if $(filter traffic cpu,$(NAME)),$(NODE),$(READY)) ## Measure throughput and latency, or run a benchmark of bench/README.md: NAME=kafka
+bench: $(if $(filter traffic cpu wal-classes,$(NAME)),$(NODE),$(READY)) ## Measure throughput and latency, or run a benchmark of bench/README.md: NAME=kafka
 	$(if $(filter-out $(BENCHMARKS),$(NAME)),$(error There is no benchmark '$(NAME)': choose one of $(BENCHMARKS)))
 	@$(TRY_TO_COMPILE)
 	$(BIN)/python -m $(or $(BENCH_$(NAME)),bench.$(subst -,_,$(NAME))) $(ARGS)

@@ -28,8 +28,8 @@ class JitMeter:
         return Figure(name=f"JIT compiler during {period}", value=percent, unit="% of CPU time", better="lower")
 
 
-def warm_up(server: KafkaServer) -> Iterator[Figure]:
-    """Load the server with Java and librdkafka clients until its compiler is nearly idle, or for ``_PASSES_MAX``.
+def warm_up(server: KafkaServer, passes_max: int = _PASSES_MAX) -> Iterator[Figure]:
+    """Load the server with Java and librdkafka clients until its compiler is nearly idle, or for ``passes_max``.
 
     Yields the compiler's share of each pass. Like a measurement, each pass uses a new topic and new connections.
     """
@@ -37,7 +37,7 @@ def warm_up(server: KafkaServer) -> Iterator[Figure]:
         topic_of(server, _PARTITIONS) as topic,
         java_tools.producing(server.bootstrap, topic, record_bytes=1000, rate_hz=_JAVA_RATE_HZ),
     ):
-        for _ in range(_PASSES_MAX):
+        for _ in range(passes_max):
             meter = JitMeter(server)
             with topic_of(server, _PARTITIONS) as new_topic:
                 run_client("end_to_end", server, topic=new_topic, partitions=_PARTITIONS, **_PASS)

@@ -3,7 +3,7 @@
 import os
 import shutil
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import groupby
 from pathlib import Path
 from typing import Final, NoReturn
@@ -27,10 +27,25 @@ _SETTLING_S_MAX: Final = 45.0
 
 
 def enter_hosts(module: str, cases: Sequence[Case]) -> None:
-    """Run the module again inside new namespaces and exit, unless this process is inside them already."""
-    if enclosure.FOLDER_VARIABLE not in os.environ:
-        _prepare(cases)
-        raise typer.Exit(enclosure.run_inside([sys.executable, "-m", module, *sys.argv[1:]]))
+    """Call ``enter_namespaces`` with the dependencies of these cases."""
+    enter_namespaces(module, lambda: _download(cases))
+
+
+def enter_namespaces(module: str, download: Callable[[], object]) -> None:
+    """Run the module again inside new namespaces and exit, unless this process is inside them already.
+
+    ``download`` fetches the dependencies first, because the hosts cannot reach a package registry.
+    """
+    if enclosure.FOLDER_VARIABLE in os.environ:
+        return
+    if sentence := enclosure.missing():
+        fail(sentence)
+    try:
+        download()
+    except (NoProgramError, RaylogError) as error:
+        fail(str(error))
+    os.environ.setdefault("XDG_CACHE_HOME", str(Path.home() / ".cache"))  # the run has its own home folder
+    raise typer.Exit(enclosure.run_inside([sys.executable, "-m", module, *sys.argv[1:]]))
 
 
 def measure_all(cases: Sequence[Case], window: Window, sources: Path = host.PROJECT) -> Iterator[Measurement]:
@@ -55,18 +70,12 @@ def _with_object_wal(case: Case) -> str:
     return f'[wal]\nobject = "{case.wal_url}"\n'
 
 
-def _prepare(cases: Sequence[Case]) -> None:
-    """Download the dependencies in advance, because the hosts cannot reach a package registry."""
-    if sentence := enclosure.missing():
-        fail(sentence)
-    try:
-        program("minio")
-        if any(case.client == "java" for case in cases):
-            if not all(map(shutil.which, ("java", "javac", "mvn"))):
-                fail("The Java cases need a JDK and Maven: install them, or choose other cases with --case.")
-            os.environ["XDG_CACHE_HOME"] = str(java_tools.libraries().parents[1])  # the run has its own home folder
-    except (NoProgramError, RaylogError) as error:
-        fail(str(error))
+def _download(cases: Sequence[Case]) -> None:
+    program("minio")
+    if any(case.client == "java" for case in cases):
+        if not all(map(shutil.which, ("java", "javac", "mvn"))):
+            fail("The Java cases need a JDK and Maven: install them, or choose other cases with --case.")
+        java_tools.libraries()
 
 
 def _discard_records() -> None:

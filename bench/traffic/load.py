@@ -51,9 +51,12 @@ class Site:
         return Cluster(bootstrap=self.bootstrap, timeout_s=_WAIT_S_MAX, properties=tls)
 
 
-def _client_hosts(case: Case) -> Site:
-    launchers = {network.ZONES[name]: network.inside(name) for name in network.CLIENTS}
-    return Site(bootstrap=health.bootstrap(*nodes_of(case)), folder=folder(), launchers=launchers)
+def client_hosts(case: Case, names: Sequence[str] = network.CLIENTS) -> Site:
+    """Return a site on these client hosts. It has its own folder, so that several loads can run concurrently."""
+    launchers = {network.ZONES[name]: network.inside(name) for name in names}
+    own = folder() / "clients" / case.name
+    own.mkdir(parents=True, exist_ok=True)
+    return Site(bootstrap=health.bootstrap(*nodes_of(case)), folder=own, launchers=launchers)
 
 
 class Load:
@@ -62,7 +65,7 @@ class Load:
 
     def __init__(self, case: Case, site: Site | None = None) -> None:
         self._case = case
-        self._site = site or _client_hosts(case)
+        self._site = site or client_hosts(case)
         self._groups = [f"{case.name}-{number}" for number in range(case.groups)]
         self._cluster = self._site.cluster()
         self._clients: dict[str, subprocess.Popen[bytes]] = {}

@@ -4,8 +4,9 @@
 
     BOOTSTRAP ZONE TOPIC GROUP,... PRODUCER RECORDS_PER_S RECORD_BYTES [SETTING=VALUE...]
 
-The settings are the producer's, except that ``ssl.ca.location`` makes all clients use TLS. With
-``rotate.members=ZONES``, which Java's program lacks, each group assigns a partition to a different zone.
+The settings are the producer's, except that ``ssl.ca.location`` makes all clients use TLS. Java's program lacks two
+further exceptions: ``socket.*`` applies to all clients too, and with ``rotate.members=ZONES``, each group assigns a
+partition to a different zone.
 
 The members join immediately. An empty line on standard input starts the producer, and the next one stops it. In
 between, a line with a number replaces RECORDS_PER_S. Events for ``bench.traffic.ledger`` go to standard output. The
@@ -134,6 +135,7 @@ def main(library: Callable[[Mapping[str, str], str, Report], Sender] = _Librdkaf
     bootstrap, zone, topic, groups, number, records_per_s, record_bytes, *pairs = sys.argv[1:]
     settings = {"bootstrap.servers": bootstrap, "client.rack": zone, "client.id": f"client-{number}"}
     own = dict(pair.split("=", 1) for pair in pairs)
+    settings |= {name: value for name, value in own.items() if name.startswith("socket.")}
     if authority := own.pop("ssl.ca.location", None):
         settings |= {"security.protocol": "SSL", "ssl.ca.location": authority}
     poll_records = int(own.pop("max.poll.records", _POLL_RECORDS))

@@ -23,14 +23,22 @@ _START_S_MAX = 300
 _ZONES_INTERVAL_MS = 100
 """All hosts share this machine's processors, and so do the buckets."""
 
+Bucket = S3Server | str
+"""A server, or the URL of a folder below ``/mnt/nfs``."""
 
-@contextmanager
-def bucket(sources: Path = host.PROJECT) -> Iterator[S3Server]:
-    """The network of the hosts, which run the checkout ``sources``, and the bucket on a host of its own."""
+
+def prepare(sources: Path = host.PROJECT) -> None:
+    """Create the network of the hosts, which will run the checkout ``sources``."""
     network.make()
     host.prepare(sources)
     # The operator's token for Ray, which the nodes need too.
     subprocess.run([_PROGRAMS / "ray", "get-auth-token", "--generate"], stdout=subprocess.DEVNULL, check=True)
+
+
+@contextmanager
+def bucket(sources: Path = host.PROJECT) -> Iterator[S3Server]:
+    """The network of the hosts, which run the checkout ``sources``, and the bucket on a host of its own."""
+    prepare(sources)
     with _store_on(network.BUCKET) as server:
         yield server
 
@@ -68,7 +76,7 @@ def _store_on(name: str) -> S3Server:
     return _LightMinio(folder() / name, has_own_session=True, address=address, inside=inside)
 
 
-def boot(server: S3Server, nodes: Sequence[str] = network.NODES) -> None:
+def boot(server: Bucket, nodes: Sequence[str] = network.NODES) -> None:
     """Start the hosts. Their shells have the bucket's credentials, as a cloud's role would give them."""
     with ThreadPoolExecutor() as pool:
         list(pool.map(host.start, nodes))
@@ -76,7 +84,7 @@ def boot(server: S3Server, nodes: Sequence[str] = network.NODES) -> None:
         export(name, **_environment(server))
 
 
-def add_nodes(server: S3Server, nodes: Sequence[str]) -> None:
+def add_nodes(server: Bucket, nodes: Sequence[str]) -> None:
     """Start the hosts with Ray. If Raylog is running, it starts on them too."""
     for name in nodes:
         _install_service(name, server)
@@ -86,7 +94,7 @@ def add_nodes(server: S3Server, nodes: Sequence[str]) -> None:
 
 
 def start(
-    server: S3Server,
+    server: Bucket,
     fast_wal: str | None = FILE_WAL,
     nodes: Sequence[str] = network.NODES,
     *,
@@ -96,7 +104,8 @@ def start(
     """Start the hosts with Ray, and Raylog on them. ``fast_wal`` is the URL of the WAL class ``fast``, if there is to
     be one. ``config`` is the text of a configuration file."""
     add_nodes(server, nodes)
-    url = server.store_url(secrets.token_hex(4)) + "&sign_bodies=false"  # as over TLS; each cluster has its own prefix
+    # Bodies are not signed, as over TLS. Each cluster has its own prefix.
+    url = server if isinstance(server, str) else server.store_url(secrets.token_hex(4)) + "&sign_bodies=false"
     command = f"raylog start --store '{url}' --metrics 0.0.0.0:9404 --log-level INFO"
     if fast_wal is not None:
         command += f" --wal fast='{fast_wal}'"
@@ -111,7 +120,7 @@ def start(
         raise TimeoutError(f"Not all nodes have joined; their logs are below {folder()}.")
 
 
-def _install_service(name: str, server: S3Server) -> None:
+def _install_service(name: str, server: Bucket) -> None:
     """Put deploy/systemd on a host's disk, as docs/guides/own-ray-cluster.md says. Ray then starts whenever the host
     does."""
     disk = folder() / name
@@ -129,12 +138,12 @@ def _install_service(name: str, server: S3Server) -> None:
     (settings / "ray.env").write_text(text, encoding="utf-8")
 
 
-def _environment(server: S3Server) -> dict[str, str]:
+def _environment(server: Bucket) -> dict[str, str]:
     return {
         "PYTHONPATH": str(host.PROJECT),  # this tree's sources, even if the environment was installed from another one
         "PYTHONPYCACHEPREFIX": "/mnt/pycache",  # the programs are read-only there
         **({"RAYLOG_COMPILED": "required"} if FINDER.binaries else {}),
-        **server.environment,
+        **({} if isinstance(server, str) else server.environment),
     }
 
 

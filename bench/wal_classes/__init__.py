@@ -1,0 +1,1 @@
+"""Compare the WAL classes with each other and with Apache Kafka, on three nodes in three zones."""
