@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Mapping
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from itertools import chain
 from math import inf
@@ -9,6 +10,7 @@ from typing import Final
 
 from bench.harness import frame
 from bench.harness.free_memory import wait_until_quiet
+from bench.harness.report import number
 from bench.harness.servers import ServerError
 from bench.traffic.cases import Case
 from bench.traffic.ledger import Ledger, latencies_s
@@ -38,37 +40,41 @@ _PAUSE_S_MAX: Final = 400.0
 def measure(system: System, *, settling_s_max: float, seconds_min: float) -> Rows:
     """Lose the controller's node, restore it, and lose another node, which stays off."""
     wait_until_quiet(folder(), settling_s_max)
-    lost = system.controller_node()
-    yield from _lose(lost, "first", "controller's node", seconds_min)
-    system.restore(lost)
+    first = system.controller_node()
+    yield from _lose(system, first, seconds_min, has_controller=True)
+    system.restore(first)
     wait_until_quiet(folder(), settling_s_max)
-    other = max(system.leading_nodes() - {system.controller_node()})
-    yield from _lose(other, "second", "another node", seconds_min)
+    second = max(set(network.NODES) - {system.controller_node()})
+    yield from _lose(system, second, seconds_min, has_controller=False)
 
 
-def _lose(node: str, topic: str, title: str, seconds_min: float) -> Rows:
+def _lose(system: System, node: str, seconds_min: float, *, has_controller: bool) -> Rows:
     """Run clients in the other zones until they have caught up, and for at least ``seconds_min`` after the loss."""
+    topic, title = ("controller", "controller's node") if has_controller else ("other", "another node")
     survivors = [name for name in network.CLIENTS if network.ZONES[name] != network.ZONES[node]]
-    loads = {}
+    cases = {timeouts: _case(f"{topic}-{timeouts}", settings) for timeouts, settings in _TIMEOUTS.items()}
+    loads = {timeouts: Load(case, client_hosts(case, survivors)) for timeouts, case in cases.items()}
     with ExitStack() as stack:
-        for timeouts, settings in _TIMEOUTS.items():
-            case = Case(
-                name=f"{topic}-{timeouts}",
-                mib_per_s=_MIB_PER_S,
-                partitions=_PARTITIONS,
-                groups=_GROUPS,
-                producer_settings={**CLIENT_SETTINGS, **settings},
-            )
-            loads[timeouts] = Load(case, client_hosts(case, survivors))
-            stack.enter_context(loads[timeouts].running())
+        with ThreadPoolExecutor() as pool:  # most of a start is spent waiting for the groups
+            list(pool.map(stack.enter_context, (load.running() for load in loads.values())))
         _catch_up(loads, time.time() + _WARM_UP_S)
-        frame.CONSOLE.print(f"{node} loses power")
+        led = min(system.partitions_led(node, case) for case in cases.values())
+        if (system.controller_node() == node) != has_controller or not (has_controller or led):
+            raise ServerError(
+                f"The controller or the leaders have moved before the loss of {node}: use an idle machine."
+            )
+        frame.CONSOLE.print(f"{node} loses power, and leads {led} of {_PARTITIONS} partitions")
         lost_s = time.time()
         host.power_off(node)
         _catch_up(loads, lost_s + seconds_min)
     for timeouts, load in loads.items():
         write_s, end_to_end_s = longest_waits_s(load.ledger, lost_s)
-        yield f"{title} lost, {timeouts} timeouts: write / end to end, s", f"{write_s:.1f} / {end_to_end_s:.1f}"
+        yield f"{title} lost, {timeouts} timeouts: write / end to end, s", f"{number(write_s)} / {number(end_to_end_s)}"
+
+
+def _case(name: str, settings: Mapping[str, str]) -> Case:
+    own = {**CLIENT_SETTINGS, **settings}
+    return Case(name=name, mib_per_s=_MIB_PER_S, partitions=_PARTITIONS, groups=_GROUPS, producer_settings=own)
 
 
 def _catch_up(loads: Mapping[str, Load], earliest_s: float) -> None:

@@ -12,6 +12,7 @@ import psutil
 
 from bench.harness import frame, jit
 from bench.harness.servers import KafkaServer, ServerError
+from bench.traffic.cases import Case
 from raylog.client import connection
 from raylog.client.cluster import Cluster
 from raylog.client.controller import balance_of, move_now
@@ -64,8 +65,8 @@ class System(Protocol):
     def controller_node(self) -> str:
         """Return the node of the active controller."""
 
-    def leading_nodes(self) -> set[str]:
-        """Return the nodes that lead partitions."""
+    def partitions_led(self, node: str, case: Case) -> int:
+        """Return how many partitions of the case's topic have their leader on the node."""
 
     def restore(self, node: str) -> None:
         """Start a node that has lost power, and wait until the cluster can survive another loss."""
@@ -120,9 +121,12 @@ class _Raylog:
         [node] = (name for name in network.NODES if _count(name, "ray::ControllerActor"))
         return node
 
-    def leading_nodes(self) -> set[str]:
-        addresses = {leader["node"] for leader in _busy_leaders()}
-        return {name for name in network.NODES if network.ADDRESSES[name] in addresses}
+    def partitions_led(self, node: str, case: Case) -> int:
+        """Metadata names only gateways, so ask the controller."""
+        asked = client(_POLL_TIMEOUT_S)
+        own = {leader["leader"] for leader in balance_of(asked)["leaders"] if leader["node"] == network.ADDRESSES[node]}
+        reports = (balance_of(asked, f"{case.name}:{index}") for index in range(case.partitions))
+        return sum(report["explanation"]["leader"] in own for report in reports)
 
     def restore(self, node: str) -> None:
         host.start(node)
@@ -138,7 +142,8 @@ class _Raylog:
     def check_layout(self, priced: Need) -> None:
         nodes = len(network.NODES)
         gateways = sum(_count(name, "ray::GatewayActor") for name in network.NODES) / nodes
-        leaders = len(_busy_leaders()) / len(cluster.OTHERS)  # the head runs no leader process
+        busy = sum(leader["partitions"] > 0 for leader in balance_of(client(_POLL_TIMEOUT_S))["leaders"])
+        leaders = busy / len(cluster.OTHERS)  # the head runs no leader process
         found = f"{nodes} nodes with --leaders {leaders:g} --gateways {gateways:g}"
         expected = f"{priced.nodes} nodes with {priced.settings}"
         if found != expected:
@@ -155,10 +160,6 @@ class _Raylog:
         except RaylogError:
             return False
         return standby is not None and standby["state"] == "ready" and not standby["guests"]
-
-
-def _busy_leaders() -> list[dict[str, object]]:
-    return [leader for leader in balance_of(client(_POLL_TIMEOUT_S))["leaders"] if leader["partitions"]]
 
 
 def _count(node: str, title: str) -> int:
@@ -230,9 +231,9 @@ class _Kafka(KafkaServer):
         [log] = connection.ask(client(_POLL_TIMEOUT_S), _DESCRIBE_QUORUM, 0, topics=topics).topics
         return network.NODES[int(log.partitions[0].leader_id)]
 
-    def leading_nodes(self) -> set[str]:
-        topics = client(_POLL_TIMEOUT_S).metadata().topics.values()
-        return {network.NODES[partition.leader] for topic in topics for partition in topic.partitions.values()}
+    def partitions_led(self, node: str, case: Case) -> int:
+        partitions = client(_POLL_TIMEOUT_S).metadata(case.name).topics[case.name].partitions.values()
+        return sum(partition.leader == network.NODES.index(node) for partition in partitions)
 
     def restore(self, node: str) -> None:
         network.plug(node)
