@@ -44,11 +44,10 @@ class _Effort(NamedTuple):
     steady_s: float
     java_windows: int
     """The number of 5 s reports for which a Java producer is measured."""
-    loss_s_min: float
 
 
-_FULL: Final = _Effort(jit_passes_max=6, settling_s_max=10, warm_up_s=20, steady_s=30, java_windows=2, loss_s_min=15)
-_QUICK: Final = _Effort(jit_passes_max=1, settling_s_max=5, warm_up_s=10, steady_s=15, java_windows=1, loss_s_min=10)
+_FULL: Final = _Effort(jit_passes_max=6, settling_s_max=10, warm_up_s=20, steady_s=30, java_windows=2)
+_QUICK: Final = _Effort(jit_passes_max=1, settling_s_max=5, warm_up_s=10, steady_s=15, java_windows=1)
 
 
 def wal_classes(
@@ -88,7 +87,7 @@ def _measure(column: Column, mib_per_s: float, effort: _Effort) -> Rows:
         yield from _java_producer("default", _DEFAULT, warm_up=windows, windows=windows)
         # The tuned producer fills all buffers within seconds, and a longer warm-up would take gigabytes of disk space.
         yield from _java_producer("tuned", _TUNED, warm_up=1, windows=windows)
-        yield from losses.measure(system, settling_s_max=effort.settling_s_max, seconds_min=effort.loss_s_min)
+        yield from losses.measure(system, effort.settling_s_max)
 
 
 def _java_producer(name: str, settings: Mapping[str, str], *, warm_up: int, windows: int) -> Rows:

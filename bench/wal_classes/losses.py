@@ -31,25 +31,26 @@ _GROUPS: Final = 5
 """Several groups, so that the lost node is likely to coordinate one of them."""
 _PRODUCERS: Final = len(network.CLIENTS) - 1
 _WARM_UP_S: Final = 2.0
+_LOSS_S_MIN: Final = 10.0
 _LAG_S_MAX: Final = 3.0
 """Clients have caught up once every older record has been acknowledged and received."""
 _PAUSE_S_MAX: Final = 400.0
 """More than librdkafka's five minutes between metadata refreshes."""
 
 
-def measure(system: System, *, settling_s_max: float, seconds_min: float) -> Rows:
+def measure(system: System, settling_s_max: float) -> Rows:
     """Lose the controller's node, restore it, and lose another node, which stays off."""
     wait_until_quiet(folder(), settling_s_max)
     first = system.controller_node()
-    yield from _lose(system, first, seconds_min, has_controller=True)
+    yield from _lose(system, first, has_controller=True)
     system.restore(first)
     wait_until_quiet(folder(), settling_s_max)
     second = max(set(network.NODES) - {system.controller_node()})
-    yield from _lose(system, second, seconds_min, has_controller=False)
+    yield from _lose(system, second, has_controller=False)
 
 
-def _lose(system: System, node: str, seconds_min: float, *, has_controller: bool) -> Rows:
-    """Run clients in the other zones until they have caught up, and for at least ``seconds_min`` after the loss."""
+def _lose(system: System, node: str, *, has_controller: bool) -> Rows:
+    """Run clients in the other zones until they have caught up, and for at least ``_LOSS_S_MIN`` after the loss."""
     topic, title = ("controller", "controller's node") if has_controller else ("other", "another node")
     survivors = [name for name in network.CLIENTS if network.ZONES[name] != network.ZONES[node]]
     cases = {timeouts: _case(f"{topic}-{timeouts}", settings) for timeouts, settings in _TIMEOUTS.items()}
@@ -66,7 +67,7 @@ def _lose(system: System, node: str, seconds_min: float, *, has_controller: bool
         frame.CONSOLE.print(f"{node} loses power, and leads {led} of {_PARTITIONS} partitions")
         lost_s = time.time()
         host.power_off(node)
-        _catch_up(loads, lost_s + seconds_min)
+        _catch_up(loads, lost_s + _LOSS_S_MIN)
     for timeouts, load in loads.items():
         write_s, end_to_end_s = longest_waits_s(load.ledger, lost_s)
         yield f"{title} lost, {timeouts} timeouts: write / end to end, s", f"{number(write_s)} / {number(end_to_end_s)}"
