@@ -66,7 +66,7 @@ def rows_lie_together_in_their_upload() -> Iterator[None]:
         yield
 
 
-@mutation(anomaly=UNREADABLE, directed="late_references")
+@mutation(anomaly=UNREADABLE, directed="late_slots")
 def uploads_that_rows_name_are_kept() -> Iterator[None]:
     """The garbage collector deletes old uploads even if a log references them."""
     right = collector.mark_leader_log
@@ -108,7 +108,8 @@ def upload_ages_go_by_the_stores_clock() -> Iterator[None]:
     def wall_ms(self: StoreClock) -> int:
         return self._clock.wall_ms()
 
-    with patch.object(StoreClock, "earliest_ms", wall_ms), patch.object(StoreClock, "latest_ms", wall_ms):
+    earliest, latest = (patch.object(StoreClock, name, wall_ms) for name in ("earliest_ms", "latest_ms"))
+    with earliest, latest, _leaders_are_not_awaited():
         yield
 
 
@@ -132,6 +133,7 @@ def uploads_wait_for_a_leader_that_is_down() -> Iterator[None]:
 
 
 def _leaders_are_not_awaited() -> Any:
+    """Disable the collector's second check of an upload's age, which would hide a mutation of the first."""
     return patch.object(collector._Round, "may_gain_reference", lambda self, doomed: False)
 
 
