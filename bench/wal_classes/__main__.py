@@ -46,7 +46,7 @@ class _Effort(NamedTuple):
     """The number of 5 s reports for which a Java producer is measured."""
 
 
-_FULL: Final = _Effort(jit_passes_max=6, settling_s_max=10, warm_up_s=20, steady_s=30, java_windows=2)
+_FULL: Final = _Effort(jit_passes_max=10, settling_s_max=10, warm_up_s=20, steady_s=30, java_windows=2)
 _QUICK: Final = _Effort(jit_passes_max=1, settling_s_max=5, warm_up_s=10, steady_s=15, java_windows=1)
 
 
