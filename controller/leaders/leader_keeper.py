@@ -22,10 +22,10 @@ from raylog.model.features import INDEX_PAGES_SINCE, KEPT_UPLOADS_SINCE
 from raylog.model.ids import LeaderId
 from raylog.model.runtime.logs import fields
 from raylog.model.runtime.tasks import gather
-from raylog.model.wal_kinds import wal_kind_of
 from raylog.storage.keys import DELETIONS_PREFIX, own_clock_probe_key
 from raylog.storage.store_clock import store_now_ms
 from raylog.storage.stores.object_store import first_object
+from raylog.storage.wals.wal_class import object_wals
 
 _RELEASE_S_MAX: Final = 20.0
 """How long a restore waits for idle leaders to start and release a deleted topic."""
@@ -102,7 +102,7 @@ class LeaderKeeper:
         or until the upgrade is finished. Raises RetryError if the bucket is unavailable.
         """
         context = self._context
-        classes = {name for name, url in context.rules.wal_urls.items() if wal_kind_of(url) == "object"}
+        classes = object_wals(context.rules.wal_urls)
         if not classes or self._metadata.version < KEPT_UPLOADS_SINCE:
             return None
         now_ms = await store_now_ms(context.store, own_clock_probe_key(context.rng.getrandbits(64)))

@@ -150,6 +150,8 @@ class _Round:
     vacant_ends: Mapping[LeaderId, int] = field(default_factory=dict)
     has_written_intent: bool = False
     candidates: int = 0
+    kept_uploads: int = 0
+    """The unreferenced uploads that wait for a leader's heartbeat."""
     deleted_bytes: int = 0
     reasons: Counter[Reason] = field(default_factory=Counter)
     paced: PacedDeletes = field(init=False)
@@ -216,7 +218,9 @@ class _Round:
         """
         store = self.store
         await _check_past_is_covered(store, self.past, self.now_ms)
-        doomed = _without(list(filterfalse(self.may_gain_reference, doomed)), await self.pinned())
+        settled = list(filterfalse(self.may_gain_reference, doomed))
+        self.kept_uploads += len(doomed) - len(settled)
+        doomed = _without(settled, await self.pinned())
         if intent := await put_intent(store, (one.key for one in doomed), self.rng):
             try:
                 if _size_bytes(doomed) >= self.paced.step_bytes and not (await store.head(intent[0])).size:
@@ -354,6 +358,7 @@ def _report(this: _Round, logger: RoleLogger) -> Collected:
             objects=collected.objects,
             deleted=collected.deleted,
             bytes=collected.deleted_bytes,
+            kept_uploads=this.kept_uploads,
             **{reason.name.lower(): count for reason, count in collected.reasons.items()},
         ),
     )

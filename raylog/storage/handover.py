@@ -6,10 +6,8 @@ state, encoded as in a checkpoint. It is a separate object so that the next lead
 Its number is random so that a fenced writer cannot overwrite its successor's handover.
 """
 
-from contextlib import suppress
 from dataclasses import dataclass
 
-from raylog.model.errors import AlreadyExistsError
 from raylog.model.ids import LeaderId, LogEpoch
 from raylog.storage.keys import handover_key
 from raylog.storage.slot_format import SlotKind
@@ -45,10 +43,7 @@ async def write_handover(store: ObjectStore, handover: Handover, *, is_there: bo
     if is_there:
         await store.put(key, body, priority=Priority.WAL)
     else:
-        # Only an earlier attempt can have taken the random number. The store raises this if that attempt's object has
-        # just been garbage-collected, and the caller replaces so old a handover anyway.
-        with suppress(AlreadyExistsError):
-            await store.put_if_absent(key, body, priority=Priority.WAL)
+        await store.put_if_absent(key, body, priority=Priority.WAL)
 
 
 async def read_handover(store: ObjectStore, leader_id: LeaderId, number: int) -> bytes:

@@ -20,6 +20,7 @@ Rules:
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
@@ -32,7 +33,7 @@ from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions
 from raylog.leader_log.checkpoint_format import encode_checkpoint
 from raylog.model.admin import LeaderAssignments, Released
 from raylog.model.controller_calls import ControllerClient
-from raylog.model.errors import RetryError
+from raylog.model.errors import AlreadyExistsError, RetryError
 from raylog.model.ids import TopicPartition
 from raylog.model.runtime.clock import yielding
 from raylog.model.runtime.logs import fields
@@ -211,7 +212,10 @@ class Handovers:
 
     async def _put(self, handover: Handover, *, is_there: bool = False) -> None:
         write = partial(write_handover, self._store, handover, is_there=is_there)
-        await self._retries.run(write, "cannot write a handover, retrying")
+        # Only an earlier attempt can have taken the random number. The store raises this if that attempt's object has
+        # just been garbage-collected. The handover is then late, so it is written again.
+        with suppress(AlreadyExistsError):
+            await self._retries.run(write, "cannot write a handover, retrying")
 
     def _is_late(self, written: _Written) -> bool:
         return self._clock.boottime() - written.began_s >= self._unreferenced_s_max

@@ -32,13 +32,6 @@ async def test_the_bytes_are_as_they_always_were():
         await read_handover(store, LeaderId(3), NUMBER - 1)
 
 
-async def test_an_earlier_attempt_at_the_same_handover_is_no_error():
-    store = MemoryStore(SystemClock())
-    await write_handover(store, HANDOVER)
-    await write_handover(store, HANDOVER)
-    assert await read_handover(store, LeaderId(3), NUMBER) == HANDOVER.state
-
-
 def test_the_key_names_leader_and_number():
     assert handover_key(LeaderId(3), NUMBER) == KEY
     name = object_name(KEY)

@@ -11,10 +11,11 @@ import pytest
 from kio.schema.errors import ErrorCode
 
 from raylog.model.admin import HandoverOffer, TakenFrom
-from raylog.model.errors import CorruptError, FencedError, RetryError
+from raylog.model.errors import AlreadyExistsError, CorruptError, FencedError, RetryError
 from raylog.model.ids import LeaderId
 from raylog.model.runtime.clock import SystemClock
 from raylog.storage.fenced_log import FencedLog
+from raylog.storage.handover import read_handover, write_handover
 from raylog.storage.keys import leader_prefix
 from raylog.storage.slot_format import WRITER_ID_BYTES
 
@@ -70,6 +71,19 @@ async def test_what_is_handed_over_goes_on_where_it_was_with_its_producers_and_a
     assert (await produce(client, kit, producer_id=7, epoch=0, sequence=4)).base_offset == 4
     response = await client.ask(kit.fetch_request({0: 0}))
     assert set(kit.values_of(await cluster.records_of(client, response))) == {b"v"}
+
+
+async def test_a_conflict_with_an_earlier_attempt_at_the_handover_does_not_stop_the_leader(
+    cluster: Any, kit: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def write_twice(*arguments: Any, **options: Any) -> None:
+        await write_handover(*arguments, **options)
+        raise AlreadyExistsError("The object already exists.")
+
+    monkeypatch.setattr("raylog.leader.leadership.handovers.write_handover", write_twice)
+    await cluster.lead(kit.assignment())
+    [report] = await released(cluster, kit.assignment().partition)
+    assert await read_handover(cluster.store, LeaderId(1), report.handover)
 
 
 async def test_fetches_that_wait_are_told_when_their_partition_leaves(cluster: Any, kit: Any) -> None:
