@@ -63,7 +63,10 @@ def test_a_server_error_is_printed_as_one_line() -> None:
 def test_every_benchmark_is_a_command(name: str) -> None:
     """Only ``--help`` is checked, because the benchmarks are too large to run here."""
     app = typer.Typer()
-    app.command()(frame.command(getattr(importlib.import_module(f"bench.{name}"), name)))
+    module = importlib.import_module(f"bench.{name}")
+    if hasattr(module, "__path__"):
+        module = importlib.import_module(f"bench.{name}.__main__")
+    app.command()(frame.command(getattr(module, name)))
     result = CliRunner().invoke(app, ["--help"])
     assert result.exit_code == 0, result.output
     assert "--page" in result.output
