@@ -132,3 +132,24 @@ async def test_uploads_do_not_age_while_a_leader_that_takes_them_is_down(cluster
 
     await controller.collect_garbage(collect)
     assert told == [0] if is_held else told[0] >= before_ms - CLOCK_SKEW_MS
+
+
+async def test_a_round_is_told_the_adopted_partitions(cluster):
+    controller, told = await cluster.start(), []
+    await controller.create_topics([NewTopic(name="t", partitions=2)], timeout_ms=60_000)
+
+    async def collect(led, served_ms):
+        told.append(led)
+
+    await controller.collect_garbage(collect)
+    topic_id = (await controller.watch_routes(0)).topics["t"].topic_id
+    assert told == [controller.led_partitions()]
+    assert {each.partition for each in told[0] if each.topic_id == topic_id} == {0, 1}
+
+
+async def test_a_controller_that_is_not_serving_skips_the_round(cluster):
+    async def collect(led, served_ms):
+        raise AssertionError("it is not known what is led")
+
+    with pytest.raises(RetryError):
+        await cluster.make().collect_garbage(collect)
