@@ -82,7 +82,9 @@ def fleet(
     if sys.platform != "linux":
         raise ServerError("This benchmark reads Linux's CPU clocks: run it on Linux.")
     subjects, phases = only or list(Subject), phase or list(Phase)
-    chosen = [tree] * (Subject.TREE in subjects) + [against] * (against is not None)
+    chosen = [tree] if Subject.TREE in subjects else []
+    if against is not None:
+        chosen.append(against)
     servers = _raylog_servers(chosen, wal or list(Wal), is_compiled=not interpreted)
     needs_rate = rate is None and bool({Phase.TARGET, Phase.REAL} & {*phases})
     if needs_rate and not servers:
