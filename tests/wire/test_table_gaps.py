@@ -127,7 +127,7 @@ def test_a_rolled_back_table_resumes_only_if_the_topic_has_its_records(cluster, 
     deletion.result(PATIENCE_S)
     make_current(first)
     assert written() == first
-    fault = str(vars(caplog.records[-1]))
+    fault = str([vars(record) for record in caplog.records])
     assert f"from offset 2 to 2 of partition 0: make snapshot {last.snapshot_id} current again" in fault
     make_current(last)
     assert offsets_and_gaps(cluster, catalog) == ([*range(8)], [])

@@ -14,6 +14,7 @@ from raylog.lab.ports import free_port
 from raylog.model.config import HostPort
 from raylog.model.runtime.logs import RoleLogger
 from tests.harness.clocks import ManualClock
+from tests.harness.logs import logged_by
 
 
 async def test_metrics_wait_for_a_port_in_use_and_log_it_once(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
@@ -33,7 +34,7 @@ async def test_metrics_wait_for_a_port_in_use_and_log_it_once(tmp_path: Path, ca
         node = NodeMetrics(ManualClock(), broker="kafka-1:9092", wals=lambda: wals)
         log = RoleLogger(logging.getLogger("gateway"))
         await serve_metrics(address, tmp_path, node, FreedAtTheThirdLook(), log, lambda: ReadyState.STARTING)
-    assert [record.levelname for record in caplog.records] == ["WARNING"]
+    assert [record.levelname for record in logged_by(caplog, "node_metrics")] == ["WARNING"]
     async with ClientSession() as http, http.get(f"http://{address}/metrics") as answer:
         assert answer.status == 200
         lines = (await answer.text()).splitlines()

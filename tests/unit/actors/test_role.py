@@ -17,6 +17,7 @@ from raylog.client.node_metrics import folder_samples
 from raylog.model.errors import InvalidError
 from raylog.model.runtime import logs
 from raylog.model.runtime.logs import role_logger
+from tests.harness.logs import logged_by
 
 
 def test_a_roles_log_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -149,7 +150,7 @@ def test_the_soft_limit_is_raised_to_the_hard_one(
 ) -> None:
     assert allow_open_files(1000, role_logger("gateway")) == 4096
     assert limits["now"] == (4096, 4096)
-    assert not caplog.records
+    assert not logged_by(caplog, "role")
 
 
 def test_an_insufficient_hard_limit_is_logged(

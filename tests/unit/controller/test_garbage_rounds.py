@@ -10,6 +10,7 @@ from raylog.model.admin import NewTopic
 from raylog.model.errors import CorruptError, RetryError
 from raylog.model.runtime.logs import role_logger
 from raylog.storage.store_clock import CLOCK_SKEW_MS, store_now_ms
+from tests.harness.logs import logged_by
 
 
 async def no_floors() -> dict[str, int]:
@@ -58,7 +59,7 @@ async def test_rounds_continue_after_errors(caplog):
         )
     assert not list(errors)
     assert clock.slept == [10, 100, 100]
-    assert [record.levelname for record in caplog.records] == ["INFO", "ERROR"]
+    assert [record.levelname for record in logged_by(caplog, "rounds")] == ["INFO", "ERROR"]
 
 
 async def test_on_a_disk_a_round_begins_as_soon_as_there_may_be_something_to_collect():

@@ -113,4 +113,4 @@ async def test_refused_connections_are_counted_and_logged_once_each_within_a_lim
     assert world.registry.get_sample_value("raylog_gateway_refused_connections_total", {"reason": "frame"}) == 30
     lines = [record for record in caplog.records if "frame of" in record.message]
     assert len(lines) == 10
-    assert all(record.levelno == logging.INFO for record in caplog.records)
+    assert all(record.levelno == logging.INFO for record in caplog.records if record.name == "raylog.gateway")

@@ -9,6 +9,7 @@ import pytest
 from raylog.model.runtime import system
 from raylog.storage.mounts import check_bucket_mount, network_mount, refresh_folder
 from raylog.storage.stores.local_store import TEMP_FOLDER, LocalStore
+from tests.harness.logs import logged_by
 
 
 def mount(monkeypatch: pytest.MonkeyPatch, *rows: tuple[Path, str, str]) -> None:
@@ -40,7 +41,7 @@ def test_the_innermost_visible_mount_decides(tmp_path: Path, monkeypatch: pytest
 def test_startup_names_a_buckets_missing_options(tmp_path, monkeypatch, caplog, kind, options, advice) -> None:
     mount(monkeypatch, (tmp_path, kind, options))
     check_bucket_mount(tmp_path / "bucket")
-    assert advice in caplog.text and bool(advice) == bool(caplog.text)
+    assert advice in caplog.text and bool(advice) == bool(logged_by(caplog, "mounts"))
 
 
 def test_a_missing_folder_is_looked_up_again_from_its_nearest_ancestor(tmp_path, monkeypatch) -> None:

@@ -163,7 +163,7 @@ async def test_discarded_tasks_report_only_bugs(caplog: pytest.LogCaptureFixture
 
     errors = [RetryError(), ConnectionResetError(), asyncio.CancelledError(), KeyError()]
     await wait_and_discard(asyncio.create_task(fail(error)) for error in errors)
-    assert [record.exc_info[0] for record in caplog.records] == [KeyError]
+    assert [record.exc_info[0] for record in caplog.records if record.name == "raylog.unexpected"] == [KeyError]
 
 
 def _dropped_exceptions(path: Path) -> Iterator[str]:

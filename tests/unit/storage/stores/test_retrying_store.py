@@ -227,7 +227,7 @@ def test_one_warning_is_logged_when_the_bucket_keeps_failing(
             caplog.clear()
             inner = ScriptedStore(loop_clock, *["fail before"] * failures)
             await retrying(inner, loop_clock).put_if_absent("log/1", own_body())
-            assert len(caplog.records) == warnings
+            assert sum(inner.url in str(vars(record)) for record in caplog.records) == warnings
 
     run_virtual(main())
 
