@@ -1,5 +1,5 @@
 """Finds the objects that hold deleted records but are still in use, and orders the leaders to leave those that have
-waited long enough. See docs/internals/deletion.md.
+waited long enough, or on a nearly full disk, those that free the most space. See docs/internals/deletion.md.
 
 Only the garbage collector can find them, since an object's partitions may be on different leaders, or gone. A survey
 deletes nothing, and the order only makes leaders copy live records, so it needs none of the guards of a deletion.
@@ -58,21 +58,26 @@ async def survey_if_due(
     limits: Limits,
     logger: RoleLogger,
 ) -> None:
-    """Survey the bucket, unless that was done recently. ``led`` lists the partitions that may hold records. If the
-    bucket or a partition is unavailable, the next round tries again. Raises CorruptError if a log is damaged."""
+    """Survey the bucket, unless that was done recently and its disk has space. ``led`` lists the partitions that may
+    hold records. If the bucket or a partition is unavailable, the next round tries again. Raises CorruptError if a log
+    is damaged."""
     room = store.room()
-    if not limits.garbage.erases or (room is not None and room.left_bytes <= 0):
+    urgent_bytes = room.urgent_bytes if room is not None and room.is_nearly_full else None
+    if not limits.garbage.erases or (urgent_bytes is not None and urgent_bytes <= 0):
         return
     try:
-        now_ms, last = await store_now_ms(store), await read_status(store)
+        now_ms, last = await store_now_ms(store), None if urgent_bytes else await read_status(store)
         if last is not None and 0 <= now_ms - last.surveyed_ms < _EARLY * 1000 * limits.garbage.survey_s:
             return
         source = Source(store, clock=clock, rng=rng, limits=limits.log)
         cores = await source.settled(sorted(led), skips_deleted=True, reads_all=True)
         cores = {at: each.core for log in source.leaders for at, each in log.state.partitions.items()} | cores
         await source.refresh_metadata()  # after the logs, so that a new topic is not mistaken for a deleted one
-        with closing(BucketCoverage()) as coverage:
-            status = await _Survey(source, cores, coverage, await _read_ledger(store), now_ms, limits, logger).run()
+        survey_after = partial(_Survey, source, cores, await _read_inherited(store), now_ms, limits, logger)
+        survey = survey_after(await _read_ledger(store))
+        if urgent_bytes:  # an order can name only the objects that an earlier scan has found
+            survey = survey_after(await survey.scan())
+        status = await survey.run(urgent_bytes)
     except OSError as error:
         logger.warning("cannot survey deleted records: set TMPDIR to a disk with free space", extra=fields(error=error))
     except (RetryError, NotFoundError) as error:
@@ -81,6 +86,13 @@ async def survey_if_due(
         logger.info(
             "surveyed deleted records", extra=fields(objects=status.pending_objects, bytes=status.pending_bytes)
         )
+
+
+async def _read_inherited(store: ObjectStore) -> KeySet:
+    try:
+        return (await read_parent_link(store)).keys
+    except NotFoundError:
+        return KeySet({})
 
 
 async def _read_ledger(store: ObjectStore) -> ErasureLedger:
@@ -95,11 +107,11 @@ class _Survey:
         self,
         source: Source,
         cores: Mapping[TopicPartition, Partition],
-        coverage: BucketCoverage,
-        previous: ErasureLedger,
+        inherited: KeySet,
         now_ms: int,
         limits: Limits,
         logger: RoleLogger,
+        previous: ErasureLedger,
     ) -> None:
         self._source = source
         self._store = source.store
@@ -112,38 +124,45 @@ class _Survey:
         self._limits = limits.garbage
         self._logger = logger
         self._ledger = ErasureLedger()
-        self._coverage = coverage
+        self._inherited = inherited
+        self._heads = list(self._find_heads())
         self._due = KeySet({})
         """The objects that are ordered to be left if they still hold deleted records."""
         self._ranges: dict[TopicPartition, tuple[int, int]] = {}
 
-    async def run(self) -> ErasureStatus:
-        inherited = KeySet({})
-        with suppress(NotFoundError):
-            inherited = (await read_parent_link(self._store)).keys
-        pinned = KeySet.union(pin.keys for _, pin in await list_branches(self._store))
-        heads = list(self._find_heads(inherited))
-        due_ms = self._now_ms - _EARLY * 1000 * self._limits.erase_after_s
-        self._due = KeySet.union(  # of two sets, because the ledger's many keys need no sorting
-            KeySet.of(key for key, _, since_ms in found if since_ms <= due_ms and key not in pinned)
-            for found in (self._previous.pending(), heads)
-        )
-        await visit_rows(self._store, self._cores.values(), self._add_rows)
-        for log in self._source.leaders:
-            for folder, number in _kept_for_replay(log):
-                self._coverage.include(folder, number)
-        for folder in self._coverage.folders():
-            await self._examine_folder(folder, inherited)
+    async def scan(self) -> ErasureLedger:
+        """Find the objects with deleted records, and the offsets that are in the due objects."""
+        with closing(BucketCoverage()) as coverage:
+            await visit_rows(self._store, self._cores.values(), partial(self._add_rows, coverage))
+            for log in self._source.leaders:
+                for folder, number in _kept_for_replay(log):
+                    coverage.include(folder, number)
+            for folder in coverage.folders():
+                await self._examine_folder(coverage, folder)
         del self._previous  # frees its memory for the encoding
+        return self._ledger
 
-        order, status = self._conclude(heads, pinned)
+    async def run(self, urgent_bytes: int | None) -> ErasureStatus:
+        """Scan the bucket, and store the results. ``urgent_bytes`` limits the copying on a nearly full disk."""
+        pinned = KeySet.union(pin.keys for _, pin in await list_branches(self._store))
+        if urgent_bytes:
+            self._due = KeySet.of(self._previous.most_wasteful(urgent_bytes, pinned))
+        else:
+            due_ms = self._now_ms - _EARLY * 1000 * self._limits.erase_after_s
+            self._due = KeySet.union(  # of two sets, because the ledger's many keys need no sorting
+                KeySet.of(key for key, _, since_ms in found if since_ms <= due_ms and key not in pinned)
+                for found in (self._previous.pending(), self._heads)
+            )
+        await self.scan()
+        order, status = self._conclude(pinned, is_urgent=bool(urgent_bytes))
         put = partial(self._store.put, priority=Priority.BACKGROUND)
         await put(ERASURE_LEDGER_KEY, [self._ledger.encode()])
         await put(ERASURE_ORDER_KEY, [order.encode()])
         await put(ERASURE_STATUS_KEY, [status.encode()])
         return status
 
-    def _conclude(self, heads: Sequence[tuple[str, int, int]], pinned: KeySet) -> tuple[ErasureOrder, ErasureStatus]:
+    def _conclude(self, pinned: KeySet, *, is_urgent: bool) -> tuple[ErasureOrder, ErasureStatus]:
+        heads = self._heads
         pending = KeySet.union(
             KeySet.of(key for key, _, _ in found if key not in pinned) for found in (self._ledger.pending(), heads)
         )
@@ -153,7 +172,8 @@ class _Survey:
                 pinned_bytes += size_bytes
             else:
                 oldest_ms, pending_bytes = min(oldest_ms, since_ms), pending_bytes + size_bytes
-        order = ErasureOrder(objects=KeySet.of(key for key in self._due if key in pending), ranges=self._ranges)
+        objects = KeySet.of(key for key in self._due if key in pending)
+        order = ErasureOrder(objects=objects, ranges=self._ranges, is_urgent=is_urgent)
         return order, ErasureStatus(
             surveyed_ms=self._now_ms,
             oldest_ms=oldest_ms,
@@ -163,14 +183,14 @@ class _Survey:
             leaders=tuple(self._leaders_with_work(order)),
         )
 
-    def _find_heads(self, inherited: KeySet) -> Iterator[tuple[str, int, int]]:
+    def _find_heads(self) -> Iterator[tuple[str, int, int]]:
         """Yield the object, estimated deleted bytes and time of discovery of each row that begins below its log start
         offset. The time belongs to the partition, so that it survives the row's move to another object."""
         for partition, core in self._cores.items():
             start = core.log_start_offset
             if core.topic_name in COORDINATED_TOPICS or not len(core.index):
                 continue
-            if (row := core.index[0]).first_offset >= start or object_key(row) in inherited:
+            if (row := core.index[0]).first_offset >= start or object_key(row) in self._inherited:
                 continue
             seen = self._previous.heads.get(partition)
             seen = self._ledger.heads[partition] = (
@@ -179,20 +199,20 @@ class _Survey:
             share = min(1.0, (start - row.first_offset) / (row.last_offset + 1 - row.first_offset))
             yield object_key(row), round(share * row.size_bytes), seen[1]
 
-    def _add_rows(self, core: Partition, rows: IndexSnapshot) -> None:
+    def _add_rows(self, coverage: BucketCoverage, core: Partition, rows: IndexSnapshot) -> None:
         folders = {source: folder_of(source) for source in set(rows.sources)}
         for source, number, position, size_bytes, first, last in zip(*rows.columns[:6], strict=True):
-            self._coverage.add(folders[source], number, position, position + size_bytes)
+            coverage.add(folders[source], number, position, position + size_bytes)
             due = self._due.folders.get(folders[source])
             if due and number <= due[-1] and due[bisect_left(due, number)] == number:
                 low, high = self._ranges.get(core.partition, (first, last))
                 self._ranges[core.partition] = min(low, first), max(high, last)
 
-    async def _examine_folder(self, folder: str, inherited: KeySet) -> None:
+    async def _examine_folder(self, coverage: BucketCoverage, folder: str) -> None:
         """Add the folder's objects to the ledger. Only those that are new or partly used need a closer look."""
-        objects = self._coverage.objects(folder)
-        if folder in inherited.folders:
-            objects = (each for each in objects if numbered(folder, each[0]) not in inherited)
+        objects = coverage.objects(folder)
+        if folder in self._inherited.folders:
+            objects = (each for each in objects if numbered(folder, each[0]) not in self._inherited)
         while chunk := list(islice(objects, _CHUNK_OBJECTS)):
             sizes = {number: self._previous.body_bytes(folder, number) for number, _ in chunk}
             others = {number: bounds for number, bounds in chunk if sizes[number] != used_bytes(bounds)}

@@ -1,7 +1,7 @@
 """Measures the free space on the disks of local buckets and WALs, and defines how much of it is reserved.
 
 Produced records never use the reserve. It is kept for the operations that recover from a full disk: deleting topics and
-records, restarting leader processes, and committing offsets.
+records, copying live records out of their objects, restarting leader processes, and committing offsets.
 """
 
 import errno
@@ -39,6 +39,16 @@ class Room:
         """The disk's free bytes, less the reserve that is kept for recovering from a full disk. Produced records may
         use only this much. It is negative if part of the reserve is in use."""
         return self.free_bytes - self.reserved_bytes
+
+    @property
+    def is_nearly_full(self) -> bool:
+        """Whether producers may be waiting. They stop before the reserve, when their leader's share is too small."""
+        return self.left_bytes < self.reserved_bytes
+
+    @property
+    def urgent_bytes(self) -> int:
+        """How much may be copied in order to free a nearly full disk: what is free of the first half of the reserve."""
+        return min(self.free_bytes, self.reserved_bytes) - self.reserved_bytes // 2
 
 
 def room_on(folder: Path, *, writers: int = 1) -> Room | None:

@@ -58,15 +58,18 @@ class ErasureOrder:
     objects: KeySet = field(default_factory=lambda: KeySet({}))
     ranges: Mapping[TopicPartition, tuple[int, int]] = field(default_factory=dict)
     """Each partition's first and last offset in those objects."""
+    is_urgent: bool = False
+    """Whether the order frees a nearly full disk, so that its copies may use a part of the disk's reserve."""
 
     def encode(self) -> bytes:
-        return _encode(objects=dict(self.objects.folders), ranges=_rows(self.ranges.items()))
+        urgency = {"urgent": True} if self.is_urgent else {}
+        return _encode(objects=dict(self.objects.folders), ranges=_rows(self.ranges.items()), **urgency)
 
     @classmethod
     def decode(cls, data: bytes) -> "ErasureOrder":
         with _decoding(data) as values:
             objects = KeySet({folder: _unpacked(text) for folder, text in values["objects"].items()})
-            return cls(objects=objects, ranges=_pairs(values["ranges"]))
+            return cls(objects=objects, ranges=_pairs(values["ranges"]), is_urgent=bool(values.get("urgent")))
 
 
 class PartlyUsed(NamedTuple):
@@ -122,6 +125,18 @@ class ErasureLedger:
         for folder, columns in self.overflow.items():
             for number, unused_bytes, since_ms in zip(*columns, strict=True):
                 yield numbered(folder, number), unused_bytes, since_ms
+
+    def most_wasteful(self, live_bytes_max: int, pinned: KeySet) -> Iterator[str]:
+        """Yield the pending objects that free the most space for each copied byte, up to a total of live bytes."""
+        found = []
+        for key, unused_bytes, _ in self.pending():
+            folder, slash, number = key.rpartition("/")
+            if key not in pinned and (body_bytes := self.body_bytes(folder + slash, int(number))):
+                found.append((-unused_bytes / body_bytes, body_bytes - unused_bytes, key))
+        for _, live_bytes, key in sorted(found):
+            if live_bytes <= live_bytes_max:
+                live_bytes_max -= live_bytes
+                yield key
 
     def encode(self) -> bytes:
         return _encode(

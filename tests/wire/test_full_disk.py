@@ -11,7 +11,8 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from raylog.controller.rounds import collect_in_rounds
-from raylog.deletion.collector import collect_garbage, collectable
+from raylog.deletion.collector import collectable
+from raylog.deletion.past import collect_bucket
 from raylog.model.limits import Limits
 from raylog.model.runtime.logs import role_logger
 from raylog.storage.disk_room import Room
@@ -99,7 +100,7 @@ async def collect_for_ever(cluster: InProcessCluster) -> None:
 
     async def collect(led: Any, served_ms: int | None) -> None:
         tools: Any = {"clock": cluster.clock, "rng": cluster.rng, "limits": LIMITS, "logger": role_logger("garbage")}
-        await collect_garbage(roles._store, led=led, served_ms=served_ms, **tools)
+        await collect_bucket(roles._store, led=led, served_ms=served_ms, **tools)
 
     async def floors() -> Any:
         return await collectable(roles._store, limits=LIMITS)
@@ -114,16 +115,27 @@ async def collect_for_ever(cluster: InProcessCluster) -> None:
     )
 
 
-def test_users_get_out_of_a_full_disk_by_deleting(cluster: InProcessCluster, disk: Disk) -> None:
+def read_all(cluster: InProcessCluster, topic: str) -> int:
+    """Check a topic's records, and return their number."""
+    consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "unused"})
+    start, end = consumer.get_watermark_offsets(TopicPartition(topic, 0), PATIENCE_S)
+    consumer.assign([TopicPartition(topic, 0, start)])
+    found: list[Any] = []
+    assert_eventually(lambda: found.extend(consumer.consume(100, 0.05)) or len(found) >= end - start, "all are read")
+    consumer.close()
+    assert [(each.offset(), each.value()) for each in found] == [(offset, VALUE) for offset in range(start, end)]
+    return len(found)
+
+
+@pytest.mark.parametrize("is_shared", [False, True], ids=["own objects", "shared objects"])
+def test_users_get_out_of_a_full_disk_by_deleting(cluster: InProcessCluster, disk: Disk, is_shared: bool) -> None:
     rounds = asyncio.run_coroutine_threadsafe(collect_for_ever(cluster), cluster._loop)  # type: ignore[arg-type]
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
-    for future in admin.create_topics([NewTopic("kept", 1), NewTopic("big", 1)]).values():
+    for future in admin.create_topics([NewTopic(name, 1) for name in ("kept", "big", "small")]).values():
         future.result(PATIENCE_S)
     filler = Filler(cluster)
     filler.send("kept", 50)
     until(filler.is_done, "the first records are acknowledged")
-    filler.send("big", 3 * DISK_BYTES // len(VALUE) // 2)
-
     (leader_id,) = cluster.leader_ids
 
     def is_full() -> bool:
@@ -131,6 +143,11 @@ def test_users_get_out_of_a_full_disk_by_deleting(cluster: InProcessCluster, dis
         parts: Any = cluster.leader(leader_id)._parts
         return parts.write.admission.held > 0 and parts.write.appender.unflushed_bytes == 0
 
+    for _ in range(3 * DISK_BYTES // len(VALUE) // 2 // 50):
+        filler.send("big", 50)
+        if is_shared:
+            filler.send("small", 1)
+            until(lambda: filler.is_done() or is_full(), "a record of each topic is in the same slot")
     until(is_full, "the disk is full")
     assert filler.acknowledged < filler.sent
     assert disk.used_most < DISK_BYTES, "a part is kept back"
@@ -161,4 +178,6 @@ def test_users_get_out_of_a_full_disk_by_deleting(cluster: InProcessCluster, dis
     after.send("kept", 500)
     until(after.is_done, "the deletion has freed enough space")
     assert disk.used_most < DISK_BYTES
+    assert read_all(cluster, "kept") == 540
+    assert read_all(cluster, "small") >= (10 if is_shared else 0)
     rounds.cancel()

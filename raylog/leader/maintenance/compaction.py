@@ -132,9 +132,11 @@ class Compaction:
                 return True
         return plan.level > 1 and bool(self._too_old) and not self._too_old.isdisjoint(plan.sources)
 
-    async def run_jobs(self, plans: Sequence[CompactionPlan], finish: Finish | None = None) -> list[CompactionPlan]:
+    async def run_jobs(
+        self, plans: Sequence[CompactionPlan], finish: Finish | None = None, *, is_urgent: bool = False
+    ) -> list[CompactionPlan]:
         """Run a compaction job for each plan, and return the plans whose results were committed. A plan is skipped if
-        the bucket's disk has too little free space for it.
+        the bucket's disk has too little free space for it. Urgent jobs may use a part of the disk's reserve.
 
         The output segments are first recorded in the leader log, which protects them from garbage collection. One slot
         covers all jobs, since each slot costs a PUT.
@@ -142,20 +144,20 @@ class Compaction:
         if held := self.rewrites.held:
             pieces = (piece for plan in plans for piece in plan.pieces)
             assert all(one.rows[0].first_offset >= held.get(one.partition, 0) for one in pieces), "two jobs share a row"
-        plans = [plan for plan in plans if self.rewrites.has_room(plan)]
+        plans = [plan for plan in plans if self.rewrites.has_room(plan, is_urgent=is_urgent)]
         jobs = [self.rewrites.job(plan) for plan in plans]
         run = asyncio.get_running_loop().run_in_executor
         concurrency = await run(None, concurrent_jobs, plans, self._limits.jobs_max) if len(plans) > 1 else 1
         async with self._checkpoints.announced([job.number for job in jobs]):
-            events = await in_parallel(partial(self._run_job, finish), jobs, concurrency=concurrency)
+            events = await in_parallel(partial(self._run_job, finish, is_urgent), jobs, concurrency=concurrency)
             done = [(plan, event) for plan, event in zip(plans, events, strict=True) if event is not None]
             if finish and done:
                 await finish(done)
         return [plan for plan, _ in done]
 
-    async def _run_job(self, finish: Finish | None, job: CompactionJob) -> Swap | None:
+    async def _run_job(self, finish: Finish | None, is_urgent: bool, job: CompactionJob) -> Swap | None:
         assert isinstance(job.plan, CompactionPlan)
-        if not self.rewrites.has_room(job.plan):  # earlier jobs may have used up the free space
+        if not self.rewrites.has_room(job.plan, is_urgent=is_urgent):  # earlier jobs may have used up the free space
             return None
         if not any(self.rewrites.may_swap(one.partition) for one in job.plan.pieces):
             return None  # its partitions were deleted or moved during earlier jobs
@@ -174,14 +176,14 @@ class Compaction:
             self._logger.warning("a compaction job failed and will be retried", extra=fields(error=error))
             return None
         except Exception as error:  # noqa: BLE001  (logged with its traceback)
-            await self._isolate(job.plan, finish, error)
+            await self._isolate(job.plan, finish, is_urgent, error)
             return None
         assert isinstance(event, Swap)
         if not finish:
             await self.rewrites.commit_in_steps(event)
         return event
 
-    async def _isolate(self, plan: CompactionPlan, finish: Finish | None, error: Exception) -> None:
+    async def _isolate(self, plan: CompactionPlan, finish: Finish | None, is_urgent: bool, error: Exception) -> None:
         """Stop the work of the partition whose job failed unexpectedly. A shared job is run again in two halves."""
         partitions = sorted({piece.partition for piece in plan.pieces})
         if len(partitions) == 1:
@@ -190,4 +192,4 @@ class Compaction:
         self._logger.error("a compaction job failed unexpectedly, and is retried in parts", exc_info=error)
         middle = partitions[len(partitions) // 2]
         halves = ([one for one in plan.pieces if (one.partition < middle) is is_first] for is_first in (True, False))
-        await self.run_jobs([replace(plan, pieces=tuple(half)) for half in halves], finish)
+        await self.run_jobs([replace(plan, pieces=tuple(half)) for half in halves], finish, is_urgent=is_urgent)

@@ -101,7 +101,17 @@ class Eraser:
             except (CorruptError, NotFoundError, RetryError) as error:
                 self._warn(error)
             self.is_busy = False
-            await self._clock.sleep(self._limits.garbage.interval_s / _POLLS_PER_ROUND)
+            await self._pause()
+
+    async def _pause(self) -> None:
+        """Wait for the next poll, which comes sooner if the bucket's disk is nearly full."""
+        store, left_s = self._environment.store, self._limits.garbage.interval_s / _POLLS_PER_ROUND
+        step_s = left_s if store.room() is None else self._limits.garbage.soon_s
+        while left_s > 0:
+            await self._clock.sleep(min(step_s, left_s))
+            left_s -= step_s
+            if (room := store.room()) is not None and room.is_nearly_full:
+                return
 
     async def follow_order(self) -> None:
         """Make one attempt at this leader's part of the latest order."""
@@ -224,7 +234,8 @@ class Eraser:
                     evacuees.setdefault(cursor.hosted.partition, _evacuee(cursor.hosted)).rows.extend(rows)
                     rows_left, bytes_left = rows_left - len(rows), bytes_left - sum(row.size_bytes for row in rows)
         self._unfinished.update(evacuees)
-        await self._compaction.run_jobs(await self._plan(list(evacuees.values())), self._switch)
+        plans = await self._plan(list(evacuees.values()))
+        await self._compaction.run_jobs(plans, self._switch, is_urgent=self._order.is_urgent)
 
     async def _plan(self, evacuees: Sequence[Evacuee]) -> list[CompactionPlan]:
         spread_ms = max(1, int(1000 * self._limits.garbage.erase_after_s))

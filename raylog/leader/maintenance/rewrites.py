@@ -69,9 +69,9 @@ class Rewrites:
         number = segment_number(plan.level, rng)
         return CompactionJob(number=number, epoch=self._epoch, writer_id=rng.randbytes(WRITER_ID_BYTES), plan=plan)
 
-    def has_room(self, plan: CompactionPlan | CleaningPlan) -> bool:
+    def has_room(self, plan: CompactionPlan | CleaningPlan, *, is_urgent: bool = False) -> bool:
         room = self._environment.store.room()
-        lacks_room = room is not None and plan.size_bytes > room.left_bytes
+        lacks_room = room is not None and plan.size_bytes > max(room.left_bytes, room.urgent_bytes if is_urgent else 0)
         if lacks_room and not self._lacks_room:
             logger = self._environment.logger
             logger.warning("compaction is postponed because the bucket's disk has too little free space")

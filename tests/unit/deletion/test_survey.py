@@ -16,7 +16,9 @@ from raylog.model.runtime.logs import role_logger
 from raylog.partition.offset_index import SEGMENT, IndexSnapshot
 from raylog.storage import erasure_objects
 from raylog.storage.data_object import IndexRow
-from raylog.storage.erasure_objects import ErasureOrder, read_status
+from raylog.storage.disk_room import Room
+from raylog.storage.erasure_objects import ErasureLedger, ErasureOrder, PartlyUsed, read_status
+from raylog.storage.key_set import KeySet
 from raylog.storage.keys import ERASURE_ORDER_KEY, SEGMENTS_PREFIX, segment_key
 from raylog.storage.segment import encode_segment
 from raylog.storage.stores.memory_store import MemoryStore
@@ -76,6 +78,24 @@ async def test_every_object_is_read_once_and_ordered_on_time():
     order = await bucket.order()
     assert list(order.objects) == list(map(segment_key, bucket.segments)) and order.ranges == {LIVE: (0, 99)}
     assert bucket.segment_reads == 200, "a header and an index for each"
+
+
+@pytest.mark.parametrize(("free_bytes", "ordered"), [(800, 0), (700, 12), (400, 12), (250, 3), (200, 0)])
+async def test_a_nearly_full_disk_gets_an_order_at_once_that_fits_half_of_its_reserve(free_bytes, ordered):
+    bucket = Bucket(100)
+    bucket.room = lambda: Room(free_bytes=free_bytes, size_bytes=1600)  # 400 are reserved, and 16 of a segment are live
+    status = await bucket.survey()
+    order = await bucket.order() if status else ErasureOrder()
+    assert (len(order.objects), order.is_urgent) == (ordered, bool(ordered))
+    assert order.ranges == ({LIVE: (0, ordered - 1)} if ordered else {})
+
+
+def test_an_urgent_order_prefers_the_objects_that_are_mostly_deleted():
+    ledger = ErasureLedger()
+    for number, (body_bytes, unused_bytes) in enumerate([(10, 1), (1000, 940), (100, 50), (100, 95), (40, 38)]):
+        ledger.add(SEGMENTS_PREFIX, number, body_bytes, PartlyUsed(unused_bytes, since_ms=1))
+    chosen = ledger.most_wasteful(59, KeySet.of([segment_key(4)]))
+    assert list(chosen) == [segment_key(3), segment_key(2)]
 
 
 async def test_a_survey_does_not_fill_the_disk(monkeypatch, caplog):
