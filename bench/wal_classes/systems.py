@@ -113,7 +113,7 @@ class _Raylog:
         wal = Column.FILE if has_relay else column
         config = f'default_wal = "{wal}"\n[wal]\n{wal} = "{column.wal_url}"\n'
         cluster.start(f"{_SHARED}/bucket?latency=s3-standard", None, has_relay=has_relay, config=config)
-        self._wait_until_whole()
+        health.wait_for_standby()
 
     def controller_node(self) -> str:
         if not self._is_standby_ready():
@@ -130,7 +130,7 @@ class _Raylog:
 
     def restore(self, node: str) -> None:
         host.start(node)
-        self._wait_until_whole()
+        health.wait_for_standby()
 
     def jit_seconds(self) -> None:
         return None
@@ -148,18 +148,6 @@ class _Raylog:
         expected = f"{priced.nodes} nodes with {priced.settings}"
         if found != expected:
             raise ServerError(f"The estimate prices {expected}, but the cluster has {found}.")
-
-    def _wait_until_whole(self) -> None:
-        health.time_until(
-            lambda: self._is_standby_ready() and health.is_whole(), "all nodes serve, and the standby is ready"
-        )
-
-    def _is_standby_ready(self) -> bool:
-        try:
-            standby = balance_of(client(_POLL_TIMEOUT_S))["standby_controller"]
-        except RaylogError:
-            return False
-        return standby is not None and standby["state"] == "ready" and not standby["guests"]
 
 
 def _count(node: str, title: str) -> int:

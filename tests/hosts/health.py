@@ -2,14 +2,19 @@
 
 import time
 from collections.abc import Callable, Sequence
+from typing import Any
 
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient
 
 from raylog.actors.process.spares import SPARE_TITLE
+from raylog.client.cluster import Cluster
+from raylog.client.controller import balance_of
+from raylog.model.errors import RaylogError
 from tests.hosts import host, network
 
 _ANSWER_S = 3.0
+_REPORT_S = 5.0
 _LOOK_EVERY_S = 0.5
 _SPARES = 2
 """One for each WAL class, on hosts with two processors."""
@@ -31,6 +36,25 @@ def known_to(name: str) -> frozenset[str]:
 def is_whole(nodes: Sequence[str] = network.NODES) -> bool:
     everyone = {network.ADDRESSES[name] for name in nodes}
     return all(known_to(name) == everyone for name in nodes)
+
+
+def standby() -> dict[str, Any]:
+    """Return the controller's report on its standby, which is empty if there is none or no response."""
+    try:
+        report = balance_of(Cluster(bootstrap=bootstrap(*network.NODES), timeout_s=_REPORT_S))
+    except RaylogError:
+        return {}
+    return report["standby_controller"] or {}
+
+
+def wait_for_standby() -> None:
+    """Wait until any zone could be lost."""
+
+    def is_ready() -> bool:
+        found = standby()
+        return found.get("state") == "ready" and not found["guests"] and is_whole()
+
+    time_until(is_ready, "all nodes serve, and the standby is ready")
 
 
 def wait_until_settled(seconds_max: float, spares: int = _SPARES) -> None:

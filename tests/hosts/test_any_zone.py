@@ -11,9 +11,6 @@ from contextlib import closing, contextmanager
 import psutil
 import pytest
 
-from raylog.client.cluster import Cluster
-from raylog.client.controller import balance_of
-from raylog.model.errors import RaylogError
 from tests.harness.s3_servers import BUCKET, S3Server
 from tests.hosts import cluster, file_server, health, host, network
 from tests.hosts.enclosure import folder
@@ -182,21 +179,9 @@ def _limit_s(label: str, kind: Kind) -> float:
 
 def _settle() -> None:
     """Wait until the cluster is as before any fault."""
-
-    def is_settled() -> bool:
-        standby = _standby()
-        return standby.get("state") == "ready" and not standby["guests"] and health.is_whole()
-
-    health.time_until(is_settled, "all nodes serve, and the standby is ready")
+    health.wait_for_standby()
     health.wait_until_settled(_SETTLED_S_MAX, spares=1)
     time.sleep(_CALM_S)
-
-
-def _standby() -> dict:
-    try:
-        return balance_of(Cluster(bootstrap=health.bootstrap(_WORKERS[0]), timeout_s=5))["standby_controller"] or {}
-    except RaylogError:
-        return {}
 
 
 def _takeovers() -> int:
@@ -204,7 +189,7 @@ def _takeovers() -> int:
 
 
 def _node_of_standby() -> str:
-    node = _standby()["node"]
+    node = health.standby()["node"]
     return next(name for name in _WORKERS if network.ADDRESSES[name] == node)
 
 
