@@ -369,18 +369,21 @@ async def collectable(store: ObjectStore, *, limits: Limits) -> Mapping[str, int
     """Return a fingerprint of the bucket that changes when there may be new garbage. The caller uses it to decide
     whether to run garbage collection again.
 
-    The fingerprint is a mapping with two kinds of entry:
+    The fingerprint is a mapping with three kinds of entry:
 
     - Each fenced log's prefix maps to the slot number below which slots may be deleted.
     - The key of each pin older than the grace period maps to 0. Removing a restored topic's pin thus triggers another
       round, which can delete the objects that the pin protected.
+    - While the bucket's disk is nearly full, an entry changes once in each grace period, so that surveys continue.
 
     Raises RetryError if the bucket is unavailable.
     """
     now_ms = await store_now_ms(store)
     aged_before_ms = (await oldest_kept(store, now_ms, limits) or now_ms) - _grace_ms(limits)
     pins = await Lister(store, aged_before_ms).between(NEEDED_BY_BRANCHES_PREFIX)
-    return await floors(store, aged_before_ms=aged_before_ms) | {found.key: 0 for found in pins}
+    room = store.room()
+    urgency = {"nearly full": now_ms // max(1, _grace_ms(limits))} if room is not None and room.is_nearly_full else {}
+    return await floors(store, aged_before_ms=aged_before_ms) | {found.key: 0 for found in pins} | urgency
 
 
 async def oldest_kept(store: ObjectStore, now_ms: int, limits: Limits) -> int | None:

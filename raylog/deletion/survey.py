@@ -145,10 +145,10 @@ class _Survey:
     async def run(self, urgent_bytes: int | None) -> ErasureStatus:
         """Scan the bucket, and store the results. ``urgent_bytes`` limits the copying on a nearly full disk."""
         pinned = KeySet.union(pin.keys for _, pin in await list_branches(self._store))
+        due_ms = self._now_ms - _EARLY * 1000 * self._limits.erase_after_s
         if urgent_bytes:
-            self._due = KeySet.of(self._previous.most_wasteful(urgent_bytes, pinned))
+            self._due = KeySet.of(self._previous.most_wasteful(urgent_bytes, pinned, due_ms))
         else:
-            due_ms = self._now_ms - _EARLY * 1000 * self._limits.erase_after_s
             self._due = KeySet.union(  # of two sets, because the ledger's many keys need no sorting
                 KeySet.of(key for key, _, since_ms in found if since_ms <= due_ms and key not in pinned)
                 for found in (self._previous.pending(), self._heads)

@@ -24,6 +24,8 @@ from raylog.storage.stores.object_store import ObjectStore, Priority
 _VERSION: Final = 1
 _PARTLY_USED_MAX: Final = 50_000
 """Once ``ErasureLedger.partly_used`` has this many objects, those with deleted records go to ``overflow``."""
+_WASTED_PART: Final = 16
+"""An object is worth copying for its space if one part in this many is unused."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -126,12 +128,14 @@ class ErasureLedger:
             for number, unused_bytes, since_ms in zip(*columns, strict=True):
                 yield numbered(folder, number), unused_bytes, since_ms
 
-    def most_wasteful(self, live_bytes_max: int, pinned: KeySet) -> Iterator[str]:
-        """Yield the pending objects that free the most space for each copied byte, up to a total of live bytes."""
+    def most_wasteful(self, live_bytes_max: int, pinned: KeySet, due_ms: float) -> Iterator[str]:
+        """Yield the pending objects that free the most space for each copied byte, up to a total of live bytes. Omit
+        those that free little, unless they were found by ``due_ms``."""
         found = []
-        for key, unused_bytes, _ in self.pending():
+        for key, unused_bytes, since_ms in self.pending():
             folder, slash, number = key.rpartition("/")
-            if key not in pinned and (body_bytes := self.body_bytes(folder + slash, int(number))):
+            body_bytes = self.body_bytes(folder + slash, int(number))
+            if body_bytes and key not in pinned and (unused_bytes * _WASTED_PART >= body_bytes or since_ms <= due_ms):
                 found.append((-unused_bytes / body_bytes, body_bytes - unused_bytes, key))
         for _, live_bytes, key in sorted(found):
             if live_bytes <= live_bytes_max:

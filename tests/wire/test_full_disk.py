@@ -131,7 +131,8 @@ def read_all(cluster: InProcessCluster, topic: str) -> int:
 def test_users_get_out_of_a_full_disk_by_deleting(cluster: InProcessCluster, disk: Disk, is_shared: bool) -> None:
     rounds = asyncio.run_coroutine_threadsafe(collect_for_ever(cluster), cluster._loop)  # type: ignore[arg-type]
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
-    for future in admin.create_topics([NewTopic(name, 1) for name in ("kept", "big", "small")]).values():
+    expiring = NewTopic("small", 1, config={"retention.ms": "3600000"})  # erasure normally waits for such records
+    for future in admin.create_topics([NewTopic("kept", 1), NewTopic("big", 1), expiring]).values():
         future.result(PATIENCE_S)
     filler = Filler(cluster)
     filler.send("kept", 50)

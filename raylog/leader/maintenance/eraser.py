@@ -211,10 +211,11 @@ class Eraser:
         return []
 
     def _cursor(self, hosted: HostedPartition) -> _Cursor:
-        """Return the partition's ordered offsets, without those that expire before the next collection."""
+        """Return the partition's ordered offsets. Unless the order is urgent, omit those that expire before the next
+        collection."""
         offset, last_offset = self._order.ranges[hosted.partition]
         with self._attempt(hosted.partition):
-            if not hosted.is_linked:
+            if not hosted.is_linked and not self._order.is_urgent:
                 soon_ms = self._clock.wall_ms() + int(1000 * self._limits.garbage.interval_s)
                 offset = max(offset, hosted.core.retention_start(soon_ms))
         return _Cursor(hosted, offset, last_offset + 1)

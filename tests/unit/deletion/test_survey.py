@@ -10,6 +10,7 @@ import pytest
 
 from raylog.bucket.source import Source
 from raylog.deletion import coverage, survey
+from raylog.deletion.collector import collectable
 from raylog.model.ids import TopicPartition
 from raylog.model.limits import Limits
 from raylog.model.runtime.logs import role_logger
@@ -94,8 +95,24 @@ def test_an_urgent_order_prefers_the_objects_that_are_mostly_deleted():
     ledger = ErasureLedger()
     for number, (body_bytes, unused_bytes) in enumerate([(10, 1), (1000, 940), (100, 50), (100, 95), (40, 38)]):
         ledger.add(SEGMENTS_PREFIX, number, body_bytes, PartlyUsed(unused_bytes, since_ms=1))
-    chosen = ledger.most_wasteful(59, KeySet.of([segment_key(4)]))
+    chosen = ledger.most_wasteful(59, KeySet.of([segment_key(4)]), due_ms=0)
     assert list(chosen) == [segment_key(3), segment_key(2)]
+
+
+def test_an_urgent_order_copies_for_a_small_gain_only_when_erasure_is_due():
+    ledger = ErasureLedger()
+    for number in 1, 2:
+        ledger.add(SEGMENTS_PREFIX, number, 100, PartlyUsed(6, since_ms=number))
+    assert list(ledger.most_wasteful(1000, KeySet({}), due_ms=1)) == [segment_key(1)]
+
+
+@pytest.mark.parametrize(("free_bytes", "is_repeated"), [(800, False), (799, True)])
+async def test_a_nearly_full_disk_is_collected_again_although_no_log_advances(free_bytes, is_repeated):
+    bucket = Bucket(0)
+    bucket.room = lambda: Room(free_bytes=free_bytes, size_bytes=1600)
+    before = await collectable(bucket, limits=Limits())
+    bucket.clock.now_s += Limits().deletion_grace_s
+    assert (await collectable(bucket, limits=Limits()) != before) is is_repeated
 
 
 async def test_a_survey_does_not_fill_the_disk(monkeypatch, caplog):
