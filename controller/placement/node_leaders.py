@@ -197,7 +197,8 @@ def place(
 
     ``own`` counts the existing partitions on each leader, so that the topic is spread evenly. Each node that accepts
     the WAL class first gets its configured number of leaders. If no node accepts it, the class gets
-    ``rules.leaders_per_class`` in total.
+    ``rules.leaders_per_class`` in total. As in Kafka, a node whose broker has yet to return is a last resort: its
+    partitions would wait until its processes have started.
 
     With ``dedicated``, each partition instead gets a leader to itself, either an unused or a new one.
     """
@@ -206,6 +207,7 @@ def place(
         new = new_leaders(state, rules.nodes, wal_class, count - len(idle), dedicated=True)
         return Placement((*idle, *(leader.leader_id for leader in new)), new)
     chosen_from, added = _pool(state, rules.nodes, wal_class, rules.leaders_per_class)
+    chosen_from = _on_serving_nodes(state, chosen_from, added) or chosen_from
     own_counts = Counter(own)
     heap = sorted((own_counts[leader_id], state.projected_count(leader_id), leader_id) for leader_id in chosen_from)
     chosen = []
@@ -214,6 +216,15 @@ def place(
         heapq.heapreplace(heap, (of_topic + 1, of_all + 1, leader_id))
         chosen.append(leader_id)
     return Placement(tuple(chosen), added)
+
+
+def _on_serving_nodes(
+    state: MetadataState, leaders: Sequence[LeaderId], added: Iterable[LeaderAdded | LeaderPlaced]
+) -> list[LeaderId]:
+    """Omit the leaders on nodes whose brokers are retired."""
+    retired = {name for name, broker in state.brokers.items() if broker.retired}
+    homes = {record.leader_id: record.node for record in added}
+    return [id_ for id_ in leaders if (homes[id_] if id_ in homes else state.leaders[id_].node) not in retired]
 
 
 def _pool(

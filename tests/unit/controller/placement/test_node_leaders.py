@@ -10,7 +10,7 @@ from raylog.controller.admin.topics import create_topic
 from raylog.controller.metadata.records import LeaderAdded, LeaderPlaced, LeaderRegistered
 from raylog.controller.metadata.state import MetadataState
 from raylog.controller.placement.node import Node, waits_for_a_node
-from raylog.controller.placement.node_leaders import settle, surplus
+from raylog.controller.placement.node_leaders import register_broker, settle, surplus
 from raylog.controller.placement.rules import ClusterRules
 from raylog.model.admin import NewTopic
 
@@ -68,6 +68,23 @@ def test_a_new_node_gets_leaders_of_the_classes_in_use_and_later_topics_use_them
     assert [(record.wal_class, record.node) for record in added] == [("file", "b")]
     assert world.create(2) == {"a": 1, "b": 1}
     assert world.see(node("a"), node("b")) == []
+
+
+def test_a_returning_node_gets_new_partitions_once_its_broker_is_back_or_as_a_last_resort():
+    world = World(node("a"), node("b"))
+
+    def register(name):
+        world.apply(register_broker(world.state, node_id=name, host=name, port=9092, rack=None)[1])
+
+    register("a"), register("b")
+    world.see(node("a"))
+    world.see(node("a"), node("b"))
+    assert world.create(2) == {"a": 2}
+    world.see(node("b"))
+    assert world.create(2) == {"b": 2}
+    world.see(node("a"), node("b"))
+    register("a"), register("b")
+    assert world.create(2) == {"a": 1, "b": 1}
 
 
 def test_leaders_of_different_classes_get_distinct_ids():
