@@ -33,7 +33,7 @@ _RELAY_CASE = Case(
     wal="file",
     has_relay=True,
     mib_per_s=5,
-    partitions=4,
+    partitions=9,  # so that no zone leads all that it reads, however the balancer fills a returning node
     rotates_groups=True,
     producer_settings=_CASE.producer_settings,
 )
