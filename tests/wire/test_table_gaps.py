@@ -13,6 +13,7 @@ from raylog.model.errors import NotFoundError
 from raylog.tables.catalog import open_catalog
 from raylog.tables.rounds import TableRound
 from tests.harness.cluster import PATIENCE_S, running
+from tests.harness.logs import logged_by
 from tests.harness.transactions import transactional, wait_for_markers
 from tests.wire.test_tables import table, write_round
 
@@ -127,7 +128,7 @@ def test_a_rolled_back_table_resumes_only_if_the_topic_has_its_records(cluster, 
     deletion.result(PATIENCE_S)
     make_current(first)
     assert written() == first
-    fault = str([vars(record) for record in caplog.records])
+    fault = str(vars(logged_by(caplog, "rounds")[-1]))
     assert f"from offset 2 to 2 of partition 0: make snapshot {last.snapshot_id} current again" in fault
     make_current(last)
     assert offsets_and_gaps(cluster, catalog) == ([*range(8)], [])
