@@ -57,7 +57,7 @@ class LeaderParts:
         cache = TailCache(environment.limits.leader.tail_cache_bytes)
         self.partitions = partitions = HostedPartitions(environment.clock, cache)
         self.flush = FlushPath(environment, self.log, wal)
-        self.read = ReadPath(environment, partitions, self.flush.unflushed)
+        self.read = ReadPath(environment, self.log, partitions, self.flush.unflushed)
         self.write = WritePath(environment, partitions, self.flush, wal, peers, self._ask_transaction_coordinator)
         self.checkpoints = Checkpoints(environment, partitions, recovered, self.flush.flusher)
         sources = Sources(open_source)

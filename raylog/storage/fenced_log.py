@@ -217,14 +217,16 @@ class FencedLog:
         return await asyncio.shield(append.done)
 
     async def check_not_fenced(self) -> None:
-        """Raise FencedError if another writer has taken over the log. An idle writer would not otherwise notice."""
-        for slot in itertools.count(self._next_slot):
+        """Raise FencedError if another writer took over the log before this call. An idle writer would not otherwise
+        notice, and a busy one only when its PUTs end."""
+        first_unsent = self._next_slot
+        for slot in itertools.count(self._acknowledged_slot + 1):
             holder = await self._store.holder(slot)
             if holder is None:
                 if self._is_proof_stale():
                     await self._prove()
                 return
-            if holder.epoch == self._epoch:
+            if holder.epoch == self._epoch and slot >= first_unsent:
                 return  # this writer appended the slot during the check
             if holder.epoch > self._epoch:
                 raise self._fenced_error(slot)

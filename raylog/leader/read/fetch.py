@@ -18,6 +18,7 @@ Only the fetches of gateways without a feed wait. Limits and waiting:
   bytes that it references, and a plan for a lagging consumer ends the wait, as reading an older segment does in Kafka.
 - A fetch with ``max_bytes`` 0 waits under the same conditions, and gets offsets but no records.
 - A consumer of a linked partition may ask for an offset that is not replicated yet, and then waits for it.
+- Any other fetch beyond the log's end waits until this process has confirmed that it still leads (``ownership``).
 """
 
 import asyncio
@@ -31,12 +32,14 @@ from raylog.leader.environment import Environment
 from raylog.leader.flush.unflushed_reader import Found, UnflushedReader
 from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions
 from raylog.leader.read.feed import LeaderFeed
+from raylog.leader.read.ownership import Ownership
 from raylog.leader.read.plans import bucket_ranges, prefers_plan
 from raylog.leader.read.sealed_fetch import SealedFetch
 from raylog.leader.read.waits import Waits
 from raylog.leader.requests.call import Call
 from raylog.leader_log.page_reader import Leaf, PageReader
 from raylog.model.limits.leader import LeaderLimits
+from raylog.model.runtime.tasks import start_background
 from raylog.partition.outcomes import NO_EPOCH, FetchBounds, FetchDiverging, FetchStart, OffsetRejected
 from raylog.partition.outcomes import AbortedTransaction as Aborted
 from raylog.protocol.fetch_codec import FETCH_KEY, FetchResults, PartitionResult, Position, fetch_codec
@@ -74,6 +77,8 @@ class Fetch:
         self.is_far = asked.is_far
         self.is_unreadable = False
         """Whether reading the WAL back for this request has failed."""
+        self.is_owner: bool | None = None
+        """Whether this process has confirmed for this request that it has no successor, or None if it has not tried."""
         self.sealed: SealedFetch | None = None
         self.wants_records = request.max_bytes > 0
         self.max_bytes = min(request.max_bytes, limits.fetch_bytes_max)
@@ -102,10 +107,16 @@ def _is_behind(
     return bounds.offset < hosted.tail.start_offset <= hosted.core.flushed_end_offset
 
 
+def _is_beyond_log(start: FetchStart, offset: int, log_start_offset: int) -> bool:
+    """Return whether the client claims to have read records that this log does not have."""
+    is_out_of_range = isinstance(start, OffsetRejected) and start.error_code is ErrorCode.offset_out_of_range
+    return isinstance(start, FetchDiverging) or (is_out_of_range and offset >= log_start_offset)
+
+
 class _Collected:
     """A Fetch response under construction."""
 
-    __slots__ = ("available_bytes", "is_ahead", "must_respond", "reading", "results", "size_bytes")
+    __slots__ = ("available_bytes", "is_ahead", "must_respond", "needs_ownership", "reading", "results", "size_bytes")
 
     def __init__(self) -> None:
         self.reading: asyncio.Task[None] | None = None
@@ -114,6 +125,8 @@ class _Collected:
         """Whether to respond regardless of ``min_bytes``, because there is an error or the consumer is lagging."""
         self.is_ahead = False
         """Whether a linked partition's copy has not yet reached its fetch offset."""
+        self.needs_ownership = False
+        """Whether a result depends on ``Fetch.is_owner``. The response must be rebuilt once that is known."""
         self.size_bytes = 0
         """The size of the records in the response."""
         self.available_bytes = 0
@@ -129,10 +142,16 @@ def _aborted(hosted: HostedPartition, leaf: Leaf | None, offset: int, end_offset
 
 class Fetcher:
     def __init__(
-        self, environment: Environment, partitions: HostedPartitions, unflushed: UnflushedReader, pages: PageReader
+        self,
+        environment: Environment,
+        partitions: HostedPartitions,
+        unflushed: UnflushedReader,
+        pages: PageReader,
+        ownership: Ownership,
     ) -> None:
         self.feed = LeaderFeed(environment, partitions)
         self._pages = pages
+        self._ownership = ownership
         self._logger = environment.logger
         self._store = environment.store
         self._clock = environment.clock
@@ -141,7 +160,7 @@ class Fetcher:
         self._partitions = partitions
         self._unflushed = unflushed
         self._waits = Waits()
-        self._page_reads: set[asyncio.Task[object]] = set()
+        self._lookups: set[asyncio.Task[object]] = set()
         self._is_stopped = False
 
     def serve(self, call: Call) -> None:
@@ -177,8 +196,8 @@ class Fetcher:
         self._is_stopped = True
         self.feed.publisher.end_all()
         self._waits.close()
-        for reading in self._page_reads:
-            reading.cancel()
+        for lookup in self._lookups:
+            lookup.cancel()
 
     def _complete(self, fetch: Fetch) -> None:
         self._respond(fetch, self._collect(fetch))
@@ -188,8 +207,10 @@ class Fetcher:
             found.reading.add_done_callback(lambda reading: self._read_back(fetch, reading))
             return
         if fetch.sealed is not None and fetch.sealed.wanted:
-            self._page_reads.add(reading := fetch.sealed.read_wanted())
-            reading.add_done_callback(lambda _: self._pages_read(fetch, reading))
+            self._complete_after(fetch, fetch.sealed.read_wanted())
+            return
+        if found.needs_ownership:
+            self._complete_after(fetch, start_background(self._confirm_ownership(fetch)))
             return
         response = FetchResults()
         for target, result in found.results:
@@ -202,9 +223,16 @@ class Fetcher:
         fetch.is_unreadable = reading.exception() is not None
         self._complete(fetch)
 
-    def _pages_read(self, fetch: Fetch, reading: "asyncio.Task[object]") -> None:
-        self._page_reads.remove(reading)
-        if not self._is_stopped and not reading.cancelled() and reading.exception() is None:
+    async def _confirm_ownership(self, fetch: Fetch) -> None:
+        fetch.is_owner = await self._ownership.is_confirmed()
+
+    def _complete_after(self, fetch: Fetch, lookup: "asyncio.Task[object]") -> None:
+        self._lookups.add(lookup)
+        lookup.add_done_callback(lambda _: self._looked_up(fetch, lookup))
+
+    def _looked_up(self, fetch: Fetch, lookup: "asyncio.Task[object]") -> None:
+        self._lookups.remove(lookup)
+        if not self._is_stopped and not lookup.cancelled() and lookup.exception() is None:
             self._complete(fetch)
 
     def _collect(self, fetch: Fetch) -> _Collected:
@@ -235,10 +263,12 @@ class Fetcher:
             last_fetched_epoch=NO_EPOCH if is_ahead else part.last_fetched_epoch,
             read_committed=fetch.read_committed,
         )
-        if isinstance(start, OffsetRejected):
-            if not self._is_ahead(hosted, part.fetch_offset, start.error_code):
-                return self._error(found, part, start.error_code, hosted)
+        if isinstance(start, OffsetRejected) and self._is_ahead(hosted, part.fetch_offset, start.error_code):
             found.is_ahead = True
+        elif not fetch.is_owner and _is_beyond_log(start, part.fetch_offset, hosted.core.log_start_offset):
+            return self._in_doubt(fetch, part, found)
+        elif isinstance(start, OffsetRejected):
+            return self._error(found, part, start.error_code, hosted)
         offsets = start if isinstance(start, FetchBounds) else hosted.core
         result = PartitionResult(
             part.partition, offsets.high_watermark, offsets.last_stable_offset, offsets.log_start_offset
@@ -251,6 +281,12 @@ class Fetcher:
         elif isinstance(start, FetchBounds) and start.offset < start.end_offset:
             self._read(fetch, part, hosted, start, found, result)
         return result
+
+    def _in_doubt(self, fetch: Fetch, part: Position, found: _Collected) -> PartitionResult:
+        if fetch.is_owner is not None:
+            return self._error(found, part, ErrorCode.not_leader_or_follower)
+        found.must_respond = found.needs_ownership = True
+        return PartitionResult(part.partition)
 
     def _read(
         self,

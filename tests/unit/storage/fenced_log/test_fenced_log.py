@@ -326,6 +326,23 @@ async def test_an_idle_writer_detects_a_successor_when_it_checks(bench):
         await log.check_not_fenced()
 
 
+async def test_a_check_finds_a_successor_among_the_slots_in_flight(bench):
+    log, _ = await bench.open()
+    bench.store.held = True
+    appends = [asyncio.ensure_future(log.append([], b"")) for _ in range(3)]
+    await bench.settle()
+    late = list(bench.store.puts)
+    bench.store.held = False
+    late[0].apply()  # 2 lands now
+    await log.check_not_fenced()
+    await bench.open()  # at 3
+    late[2].apply()
+    with pytest.raises(FencedError, match="taken over at slot 3"):
+        await log.check_not_fenced()
+    late[1].respond()
+    await asyncio.gather(*appends, return_exceptions=True)
+
+
 async def test_an_orphan_is_not_mistaken_for_a_successor_and_does_not_hide_one(bench):
     first, _ = await bench.open()
     bench.store.held = True
