@@ -129,7 +129,7 @@ def test_raylog_outlives_the_commands_that_start_and_show_it(cluster: RayCluster
 def test_a_command_without_a_ray_says_so(cluster: RayCluster) -> None:
     refused = cluster.raylog("start", "--address", cluster.address, check=False)
     assert refused.returncode == 1
-    assert "start one with 'raylog ray start'" in refused.stderr.splitlines()[-1]
+    assert "start a cluster with 'raylog ray start'" in refused.stderr.splitlines()[-1]
     assert "Traceback" not in refused.stderr
 
 
