@@ -49,6 +49,12 @@ class Hold:
     followed: int = 0
     advertised: int = 0
     wait: Wait | None = None
+    waited_s: float = 0.0
+    """If a cut has given the batch back, how long before ``started_s`` it first arrived."""
+
+    @property
+    def arrived_s(self) -> float:
+        return self.started_s - self.waited_s
 
 
 @dataclass(slots=True, kw_only=True)
@@ -176,7 +182,7 @@ class SwitchOrder:
     def _has_expired(self, hold: Hold, sample: Sample, now_s: float) -> bool:
         if now_s >= sample.lost_s:
             changed_s = min(sample.changed_s(hold.partition), hold.started_s)  # a later change adds no earlier batch
-            turn_s = max(sample.lost_s, hold.started_s, changed_s + CATCH_UP_S)
+            turn_s = max(sample.lost_s, hold.arrived_s, changed_s + CATCH_UP_S)
             if now_s >= min(hold.ends_s, turn_s if hold.is_stray else turn_s + HEAD_START_S):
                 return True
         if self.is_closed:

@@ -84,6 +84,8 @@ class OrderedConnection:
         self.overload = OverloadRule(-inf)
         self._sampled_request = 0
         self._held: dict[Hold, Hashable] = {}
+        self._given_back_s: dict[TopicAndIndex, float] = {}
+        """When the held batches that a cut has given back first arrived, if they came to the right broker."""
         self._backlog_end = 0
         self._backlogs: deque[tuple[int, int]] = deque(maxlen=_BACKLOGS_MAX)
         """How many bytes had arrived at a routing change, and the version before that change."""
@@ -157,6 +159,7 @@ class OrderedConnection:
             is_ahead = is_stray and not self._placement.was_advertised(partition, audience, -inf)
             known = self._placement.last_advertised(changes, version, is_stray=is_stray)
             advertised = UNKNOWN_VERSION if is_ahead else known
+            arrived_s = self._given_back_s.pop(partition, now_s)
             hold = Hold(
                 partition=partition,
                 request=self.sender.last_request,
@@ -166,6 +169,7 @@ class OrderedConnection:
                 earlier_move=self._earlier_move(partition),
                 followed=followed,
                 advertised=advertised if self._switches.has_cuts else 0,
+                waited_s=0.0 if is_stray or self._changed_s(partition) > arrived_s else now_s - arrived_s,
             )
             self._held[hold] = batch.partition_key()
             self.sender.hold(self._held[hold], hold.request)
@@ -232,7 +236,7 @@ class OrderedConnection:
             oldest_request=self._oldest,
             needs_hold=lambda one: is_strict and bool(self._changes(one)),
             earlier_move=self._earlier_move,
-            changed_s=lambda one: max((change.at_s for change in self._changes(one)), default=-inf),
+            changed_s=self._changed_s,
             may_cut=self._may_cut(),
             has_controller=has_controller,
             lost_s=self.lost_s,
@@ -245,10 +249,13 @@ class OrderedConnection:
             self._metrics.redirects.labels("cut").inc()
             self._closing.cut(self)
         was_slowed, self._closing.is_slowed = self._closing.is_slowed, effects.throttles and not self._may_cut()
-        if self.tracker is not None:
-            for partition in effects.drained:
+        for partition in effects.drained:
+            self._given_back_s.pop(partition, None)
+            if self.tracker is not None:
                 self.tracker.note_drained(*partition)
         for hold in effects.rejected:
+            if not hold.is_stray:
+                self._given_back_s[hold.partition] = hold.arrived_s
             self._closing.note_rejected(hold.partition[0])
             self.sender.reject_held(self._held[hold])
         if effects.expired:
@@ -263,6 +270,9 @@ class OrderedConnection:
         """A backlog that can be neither cut nor throttled may wait here for as long as it could in the socket."""
         has_backlog = (self._held or self._closing.is_slowed) and not (self.obeys_throttle or self._may_cut())
         sender.timeout_s_min = _BACKLOG_TIMEOUT_S if has_backlog else 0.0
+
+    def _changed_s(self, partition: TopicAndIndex) -> float:
+        return max((change.at_s for change in self._changes(partition)), default=-inf)
 
     def _may_cut(self) -> bool:
         return self.may_cut and self._switches.has_cuts
