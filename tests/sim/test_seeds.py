@@ -229,7 +229,7 @@ def test_clusters_with_a_standby_controller_lose_nothing() -> None:
         ("lasting_head_loss/1", Takeover, "_decide", lambda *_: None, "^unavailable with CUT_HEAD_ZONE"),
         ("broken_link/0", Takeover, "_are_most", lambda _, zones: zones > 0, "^needless takeover"),
         ("cut_head_zone/0", takeover_marker, "wait_for_hand_back", AsyncMock(), "^duel|^unavailable"),
-        ("cut_head_zone/0", takeover, "PATIENCE_S", 0.0, "^early hand-back|^unavailable with a node that has not"),
+        ("cut_head_zone/0", takeover, "PATIENCE_S", 0.0, "^early hand-back"),
         ("new_head/0", Controller, "_check_ownership", lambda *_: None, "^duel"),
     ],
     ids=["power loss", "cut", "majority", "marker", "all roles", "ownership"],
