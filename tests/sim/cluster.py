@@ -30,7 +30,7 @@ from tests.sim.control import ControllerSeat
 from tests.sim.disk import LostMounts, SimDisk
 from tests.sim.garbage import GarbageTasks
 from tests.sim.keeper import SimKeeper
-from tests.sim.loop import Process, SimLoop, this_process
+from tests.sim.loop import Handle, Process, SimLoop, this_process
 from tests.sim.memory import MemoryCheck
 from tests.sim.network import SimNetwork
 from tests.sim.relay.file_system import SimFileSystem
@@ -115,6 +115,7 @@ class SimCluster:
         """The incarnation number of each node that is considered alive."""
         self._last_starts: dict[str, int] = {}
         """The last incarnation number of each node that is considered dead."""
+        self._pause_ends: dict[Process, Handle] = {}
         self._off: set[str] = set()
         """Nodes without power. Some may still be considered alive."""
         self._started = 0
@@ -224,7 +225,7 @@ class SimCluster:
             return
         self.trace.event("pause", f"{process.name} for {seconds:.3f} s")
         process.pause()
-        self.loop.later(seconds, self._resume, process)
+        self._pause_ends[process] = self.loop.later(seconds, self._resume, process)
 
     def cut_power(self, node: str, *, seen_s: float) -> None:
         """Kill all processes of a node. After ``seen_s``, the node is considered dead and its roles start elsewhere."""
@@ -547,6 +548,8 @@ class SimCluster:
             self._start_leader(self._leader_id(process))
 
     def _resume(self, process: Process) -> None:
+        if (timer := self._pause_ends.pop(process, None)) is not None:
+            timer.cancel()  # after ``heal``, it would end a later pause
         if process.is_paused:
             self.trace.event("resume", process.name)
             process.resume()

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Collection, Sequence
+from contextlib import ExitStack
 from itertools import product
 from random import Random
 
@@ -42,13 +43,14 @@ def power_off(cluster: HeadCluster, nodes: Sequence[str], seconds: float, *, see
 
 async def disturb_head(cluster: HeadCluster, rng: Random) -> None:
     """Hit one zone after another, mostly the head's, and the standby and its reserves meanwhile."""
-    while True:
-        await asyncio.sleep(rng.uniform(0.2, 3.0))
-        seconds = rng.choice((1.0, 3.5, 4.5, 7.0, 7.0, 12.0)) * rng.uniform(0.9, 1.1)
-        _hit_zone(cluster, rng, seconds)
-        for _ in range(rng.choice((0, 0, 1, 2))):
-            cluster.loop.later(rng.uniform(0, seconds + 4.0), _hit_takeover, cluster, rng)
-        await asyncio.sleep(seconds)
+    with ExitStack() as hits:  # none may follow the end of the faults
+        while True:
+            await asyncio.sleep(rng.uniform(0.2, 3.0))
+            seconds = rng.choice((1.0, 3.5, 4.5, 7.0, 7.0, 12.0)) * rng.uniform(0.9, 1.1)
+            _hit_zone(cluster, rng, seconds)
+            for _ in range(rng.choice((0, 0, 1, 2))):
+                hits.callback(cluster.loop.later(rng.uniform(0, seconds + 4.0), _hit_takeover, cluster, rng).cancel)
+            await asyncio.sleep(seconds)
 
 
 def _hit_zone(cluster: HeadCluster, rng: Random, seconds: float) -> None:
