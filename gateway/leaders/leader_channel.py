@@ -22,6 +22,7 @@ from raylog.gateway.leaders.budget import Budget
 from raylog.gateway.presence import LateCheck
 from raylog.model.errors import RetryError, StaleRouteError, UnansweredError
 from raylog.model.routing import LeaderEndpoint
+from raylog.model.runtime import system
 from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.clock import Clock
 from raylog.model.runtime.patience import PatientTimeout
@@ -285,6 +286,14 @@ class LeaderChannel(RelayingProtocol):
             if not request.response.done():
                 may_be_done = request.sends_before > 0 or self._not_yet_sent is None
                 request.response.set_exception(UnansweredError(reason) if may_be_done else StaleRouteError(reason))
+
+    def reset(self, reason: str) -> None:
+        """Like ``fail``, but also discard the requests in the socket's buffer. They would otherwise reach the leader
+        when the network heals, after their clients' later requests."""
+        connection = None if self._transport is None or self.is_closed else self._transport.get_extra_info("socket")
+        if connection is not None:
+            system.reset_on_close(connection)
+        self.fail(reason)
 
     def expire(self, now: float) -> None:
         """Fail the requests that are past their deadlines with RetryError. Their late responses are discarded.

@@ -11,7 +11,7 @@
 - When the routing table shows a new endpoint for a leader, new connections replace the old ones. Requests on the old
   connections fail, because a fenced leader may never respond. A connection that already leads to the new endpoint is
   kept.
-- Connections to an unreachable node are closed, because nothing else would end them (``gateway.leaders.reach``).
+- Connections to an unreachable node are reset, because nothing else would end them (``gateway.leaders.reach``).
 - A leader that blocks other leaders' responses (``gateway.leaders.router``) is pinged. If it does not respond, it is
   marked ``stuck`` and gets no further fetches or idempotent batches on that lane until it does.
 - Cross-zone connections are compressed, except for the ``OTHER`` lane under TLS. That lane carries group members' own
@@ -250,10 +250,10 @@ class LeaderChannels:
                 self.channel(leader_id, Lane.OTHER)
 
     def drop_out_of_reach(self) -> None:
-        """Close the connections to nodes that are currently unreachable."""
+        """Reset the connections to nodes that are currently unreachable."""
         for channel in list(self._channels.values()):
             if channel.endpoint.node_id in self._routes.index.out_of_reach.nodes:
-                channel.fail(f"Leader {channel.endpoint.leader_id} is unreachable.")
+                channel.reset(f"Leader {channel.endpoint.leader_id} is unreachable.")
 
     def _sweep(self) -> None:
         now = self._clock.monotonic()

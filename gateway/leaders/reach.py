@@ -59,7 +59,7 @@ class Reach:
     async def _probe_nodes(self) -> int:
         """Probe the nodes that have stalled requests or were unreachable last time. Return the number of nodes probed.
 
-        The unreachable nodes are published in ``RouteIndex.out_of_reach``, and the connections to them are closed.
+        The unreachable nodes are published in ``RouteIndex.out_of_reach``, and the connections to them are reset.
         Leaders that refused connections while the controller was unreachable are published there too, and a new
         connection to each is attempted.
         """

@@ -2,7 +2,7 @@
 
 - Bytes arrive in order and exactly once until the connection breaks. Each side notices a break at a different time.
 - A network partition (a *silence*) delays all traffic between two nodes until it heals, as TCP retransmission does. New
-  connections wait too.
+  connections wait too. A socket that is reset meanwhile retransmits nothing.
 - A dead process's connections are reset. A paused process's connections stay open and buffer incoming bytes.
 - Processes may share a port, as with SO_REUSEPORT. Each connection then reaches a random one, even if that is paused.
 """
@@ -75,6 +75,10 @@ class SimConnection:
         self.inbox: deque[bytes] = deque()
         self.close_arrives_at = math.inf
         self.data_arrives_at = 0.0
+        self.resets_on_close = False
+
+    def reset_on_close(self) -> None:
+        self.resets_on_close = True
 
     def fileno(self) -> int:
         return -1
@@ -97,6 +101,7 @@ def simulated_sockets() -> AbstractContextManager[object]:
     return patch.multiple(
         system,
         keep_alive=lambda *_: None,
+        reset_on_close=SimConnection.reset_on_close,
         has_peer_closed=SimConnection.has_peer_closed,
         is_readable=SimConnection.is_readable,
         unread_bytes=SimConnection.unread_bytes,
@@ -245,6 +250,8 @@ class SimTransport(asyncio.Transport):
         self.is_gone = True
         self._network.open.pop(self, None)
         self._inbox.clear()
+        if self._socket.resets_on_close and self._network.is_silent(self.process.node, self.peer.process.node):
+            self.peer.loses_data = True
         self._push(self.peer._ended, ending)
         self.peer._socket.close_arrives_at = self._last_arrival
         if self.protocol is not None:

@@ -7,6 +7,7 @@ from unittest.mock import patch
 from kio.schema.errors import ErrorCode
 
 from raylog.gateway.leaders import produce_channel
+from raylog.gateway.leaders.leader_channel import LeaderChannel
 from raylog.gateway.producers.delivery import Delivery
 from raylog.gateway.producers.sender import ProduceSender
 from raylog.model.errors import RetryError, StaleRouteError
@@ -130,6 +131,12 @@ def only_an_unsent_table_is_resent() -> Iterator[None]:
 @mutation(anomaly="^late write:", directed="suspended_table")
 def a_late_table_does_not_leave() -> Iterator[None]:
     with _returns(produce_channel.ProduceChannel, "_has_late_row", False):
+        yield
+
+
+@mutation(anomaly="^late write:", directed="cut_off_batch")
+def a_cut_off_batch_is_not_retransmitted() -> Iterator[None]:
+    with patch.object(LeaderChannel, "reset", lambda channel, reason: channel.fail(reason)):
         yield
 
 

@@ -5,6 +5,8 @@ from contextlib import closing, suppress
 from dataclasses import replace
 from typing import Any
 
+from kio.schema.errors import ErrorCode
+
 from raylog.gateway.leaders.produce_channel import ProduceChannel
 from raylog.gateway.presence import STUCK_S
 from raylog.leader.leader import Leader
@@ -36,6 +38,9 @@ _STALL_S = 3.0
 """Long enough for a gateway to find a request overdue, and far shorter than the request's timeout."""
 _PRODUCE_TIMEOUT_S = 1.0
 EXPIRED_UPLOADS_SHAPE = Shape(has_zones=True, limits=_LIMITS)
+CUT_OFF_BATCH_SHAPE = Shape(gateways=2, limits=_LIMITS)
+_CUT_S = 3.0
+"""Long enough for a gateway to find a node unreachable."""
 
 
 async def pipelined(run: Run) -> None:
@@ -124,6 +129,34 @@ async def _abandon_waiting_row(run: Run) -> None:
     assert 0 <= before < after, "a batch has failed"
     if after > before + 2:
         run.world.odd("late write: a table left after its gateway's suspension")
+
+
+async def cut_off_batch(run: Run) -> None:
+    """Cut a gateway off from a leader with a batch on the way, and heal the cut after the batch has timed out."""
+    run.world.is_over = True  # the usual clients would open newer connections, which fence the old one
+    await Process(run.loop, "stranded", "clients").run(_write_into_cut(run))
+
+
+async def _write_into_cut(run: Run) -> None:
+    client, cluster = run.client("stranded"), run.cluster
+    parts = [Part("stranded", index) for index in range(2)]
+    await kafka.ensure_topic(client, "stranded", len(parts), {"raylog.wal": "object"})
+    await asyncio.sleep(3.0)  # for the topic's route, and the usual clients' last batches
+
+    async def write(part: Part) -> tuple[ErrorCode, int]:
+        batch = kafka.batch_of(["x"], run.clock.wall_ms())
+        return kafka.produce_outcome(await kafka.send_batch(connection, part, batch))
+
+    with closing(await client.connect(Connection)) as connection:
+        before = {part: (await write(part))[1] for part in parts}
+        cluster.network.silence(*run.shape.nodes, _CUT_S)
+        errors = {part: (await write(part))[0] for part in parts}
+        (remote,) = [part for part in parts if errors[part] is ErrorCode.request_timed_out]
+        await asyncio.sleep(2 * _CUT_S)
+        _, after = await write(remote)
+    assert 0 <= before[remote] < after, "a batch has failed"
+    if after > before[remote] + 1:
+        run.world.odd("late write: a batch reached its leader after the cut in which it had timed out")
 
 
 async def slow_leaders(run: Run) -> None:

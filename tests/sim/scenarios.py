@@ -29,10 +29,12 @@ from tests.sim.nemesis import Nemesis
 from tests.sim.node_upload_scenarios import SHARED_UPLOADS_SHAPE, hung_uploaders, lost_uploaders
 from tests.sim.order_scenarios import (
     BUSY_SHAPE,
+    CUT_OFF_BATCH_SHAPE,
     EXPIRED_UPLOADS_SHAPE,
     OVERTAKING_SHAPE,
     PIPELINED_SHAPE,
     SLOW_LEADERS_SHAPE,
+    cut_off_batch,
     expired_uploads,
     failed_verifications,
     overtaking_moves,
@@ -421,6 +423,7 @@ SCENARIOS = {
     "relay_faults": (RELAY_SHAPE, relay_faults),
     "busy_relay": (BUSY_RELAY_SHAPE, random_trouble),
     "suspended_table": (BUSY_SHAPE, suspended_table),
+    "cut_off_batch": (CUT_OFF_BATCH_SHAPE, cut_off_batch),
     "slow_leaders": (SLOW_LEADERS_SHAPE, slow_leaders),
     "expired_uploads": (EXPIRED_UPLOADS_SHAPE, expired_uploads),
     "failed_verifications": (TRANSACTIONS_SHAPE, failed_verifications),

@@ -60,6 +60,8 @@ from raylog.protocol.transport.turns import SHARED_TURN_S, TurnQueue, Turns
 from raylog.protocol.wire import RequestHead, api_name, encode_response, request_head
 
 _CLOSE_S_MAX: Final = 2.0
+_IDLE_S: Final = 60
+"""When TCP starts to probe an idle connection. A gateway's reset is lost if the network is cut or its node fails."""
 _FETCH: Final = 1
 _RESULTS_MAX: Final = 1024
 """The most results in one table, which then fits the gateway's receive buffer."""
@@ -110,6 +112,8 @@ class LeaderConnection(RelayingProtocol):
         if connection is not None and connection.family == socket.AF_UNIX:
             self._shared = SharedFrames(connection)
             self.write((GREETING,))
+        elif connection is not None:
+            self.keep_alive(_IDLE_S)
 
     def connection_closed(self, error: Exception | None) -> None:
         self._listener.connections.pop(self, None)

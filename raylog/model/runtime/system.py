@@ -19,6 +19,7 @@ import re
 import resource
 import select
 import socket
+import struct
 import sys
 import termios
 import threading
@@ -252,10 +253,22 @@ _LAST_DATA_RECEIVED: Final = slice(52, 56)
 
 def keep_alive(connection: socket.socket, idle_s: int) -> None:
     """Send TCP keepalive probes after ``idle_s`` without traffic."""
-    connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    _set_option(connection, socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for option in ("TCP_KEEPIDLE", "TCP_KEEPALIVE"):  # the names on Linux and macOS
         if hasattr(socket, option):
-            connection.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), idle_s)
+            _set_option(connection, socket.IPPROTO_TCP, getattr(socket, option), idle_s)
+
+
+def reset_on_close(connection: socket.socket) -> None:
+    """Make closing the socket discard its undelivered data, which TCP would otherwise retransmit for minutes."""
+    _set_option(connection, socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+
+
+def _set_option(connection: socket.socket, level: int, option: int, value: int | bytes) -> None:
+    """Do nothing if the connection has just ended. macOS rejects options once the peer has reset it."""
+    if connection.fileno() >= 0:
+        with suppress(OSError):
+            connection.setsockopt(level, option, value)
 
 
 def has_peer_closed(connection: socket.socket) -> bool:

@@ -1,9 +1,12 @@
 """Channels to leaders: requests in flight when a leader responds late, disconnects, moves or is unavailable."""
 
 import asyncio
+import socket
+from contextlib import suppress
 from dataclasses import replace
 
 import pytest
+import uvloop
 from kio.schema.errors import ErrorCode
 from kio.schema.find_coordinator.v6.request import FindCoordinatorRequest
 from kio.schema.offset_for_leader_epoch.v4.request import (
@@ -17,9 +20,12 @@ from kio.schema.offset_for_leader_epoch.v4.response import (
     OffsetForLeaderTopicResult,
 )
 
-from raylog.gateway.leaders.leader_channel import Lane
+from raylog.gateway.leaders.budget import Budget
+from raylog.gateway.leaders.leader_channel import Lane, LeaderChannel
 from raylog.model.errors import RetryError, StaleRouteError, UnansweredError
 from raylog.model.ids import LeaderId, LogEpoch
+from raylog.model.routing import LeaderEndpoint
+from raylog.model.runtime.clock import SystemClock
 from raylog.protocol.internal.connection import encode_ping
 from raylog.protocol.values import ms
 from raylog.protocol.wire import decode_response
@@ -119,6 +125,36 @@ async def test_a_disconnect_fails_requests_in_flight_and_the_next_request_reconn
     leader.script = lambda head, request: epoch_answer(request)
     await leader.start()
     assert end_of(await router.send(LeaderId(1), epoch_request(2))) == 1002
+
+
+@pytest.mark.parametrize("run", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
+def test_a_reset_discards_the_request_in_the_sockets_buffer(run):
+    """A closed receive window stands in for a network cut. A plain close would deliver the whole request."""
+    request = bytes(20_000)
+
+    async def send_and_reset(host, port):
+        endpoint = LeaderEndpoint(
+            leader_id=LeaderId(1), log_epoch=LogEpoch(1), node_id="far", unix_path="", host=host, port=port
+        )
+        channel = LeaderChannel(endpoint, Budget(1 << 20), SystemClock(), on_lost=lambda *_: None)
+        transport, _ = await asyncio.get_running_loop().create_connection(lambda: channel, host, port)
+        transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4 * len(request))
+        response = channel.send(lambda _: [request])
+        for _ in range(3):
+            await asyncio.sleep(0)
+        assert not transport.get_write_buffer_size()
+        channel.reset("The node is unreachable.")
+        with pytest.raises(UnansweredError):
+            await response
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1024)
+        run(send_and_reset(*listener.getsockname()))
+        received = bytearray()
+        with suppress(ConnectionError), listener.accept()[0] as connection:
+            while chunk := connection.recv(len(request)):
+                received += chunk
+    assert len(received) < len(request)
 
 
 async def test_a_restarted_leader_is_found_at_its_socket_before_the_routes_list_it(world, router):

@@ -2,6 +2,7 @@
 leader closes all connections."""
 
 import asyncio
+import socket
 import struct
 from pathlib import Path
 from typing import Any
@@ -21,6 +22,14 @@ async def test_tcp_and_unix_sockets_behave_alike(cluster: Any, kit: Any) -> None
     await tcp.ask(kit.produce_request({0: kit.batch(b"by tcp")}))
     response = await unix.ask(kit.fetch_request({0: 0}))
     assert kit.values_of(response.responses[0].partitions[0].records) == [b"by tcp"]
+
+
+async def test_connections_from_other_nodes_are_probed_while_idle(cluster: Any, kit: Any) -> None:
+    await cluster.lead(kit.assignment())
+    await cluster.client(tcp=True)
+    sockets = [each._transport.get_extra_info("socket") for each in cluster.parts.listener.connections]
+    (remote,) = [each for each in sockets if each.family != socket.AF_UNIX]
+    assert remote.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
 
 
 @pytest.mark.parametrize(
