@@ -29,7 +29,7 @@ def main(arguments: Sequence[str]) -> int:
     if min(options.jobs, options.minutes, 1 if options.seeds is None else options.seeds) <= 0:
         parser.error("--jobs, --minutes and --seeds must be positive.")
     if not (shutil.which("java") and shutil.which("mvn")):
-        parser.error("Apache Kafka needs Java 17 and Maven: install them first.")
+        parser.error("Apache Kafka needs Java 25 and Maven: install them first.")
     if options.mutation:
         from tests.sim.detection.mutation import all_mutations  # slow to import
 

@@ -35,14 +35,14 @@ class Program:
 
 _MINIO = "v0.0.0-20260212201848-7aac2a2c5b7c"
 _FAKE_GCS = "v1.56.1"
-_AZURITE = "3.35.0"
+_AZURITE = "3.38.0"
 _PROGRAMS = {
     "minio": Program(
         title="MinIO",
         version=_MINIO,
         path="minio",
         commands=[["go", "install", f"github.com/minio/minio@{_MINIO}"]],
-        needs="Go 1.24 or newer, and Go's module proxy",
+        needs="Go 1.27 or newer, and Go's module proxy",
     ),
     "gcs": Program(
         title="fake-gcs-server",
@@ -53,7 +53,7 @@ _PROGRAMS = {
             ["go", "get", f"github.com/fsouza/fake-gcs-server@{_FAKE_GCS}"],
             ["go", "install", "."],
         ],
-        needs="Go 1.26 or newer, and Go's module proxy",
+        needs="Go 1.27 or newer, and Go's module proxy",
         source=_GCS_SOURCE,
     ),
     "azurite": Program(
@@ -61,7 +61,7 @@ _PROGRAMS = {
         version=_AZURITE,
         path="node_modules/.bin/azurite-blob",
         commands=[["npm", "install", "--no-audit", "--no-fund", "--ignore-scripts", f"azurite@{_AZURITE}"]],
-        needs="Node 20 or newer, and npm's registry",
+        needs="Node 26 or newer, and npm's registry",
     ),
 }
 

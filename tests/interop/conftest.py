@@ -51,11 +51,11 @@ _ENDING_WITH_ITS_JVM = {"kafka-verifiable-producer"}
 Tool = Callable[..., str]
 
 _NEEDS = {
-    "java": (("java", "javac", "mvn"), "Java 17 and 25, and Maven"),
-    "go": (("go",), "Go 1.21 or newer"),
-    "node": (("node", "npm"), "Node 20 or newer"),
+    "java": (("java", "javac", "mvn"), "Java 25 and Maven"),
+    "go": (("go",), "Go 1.27 or newer"),
+    "node": (("node", "npm"), "Node 26 or newer"),
     "librdkafka": ((), ""),  # librdkafka_releases.py finds or installs a Python for them
-    "mixed": (("go", "kcat"), "Go 1.21 or newer, and kcat"),
+    "mixed": (("go", "kcat"), "Go 1.27 or newer, and kcat"),
 }
 Scenario = Callable[[str], object]
 

@@ -38,4 +38,5 @@ def serving_rest_catalog(folder: Path) -> AbstractContextManager[str]:
 
 def spark_command(program: Path) -> list[str]:
     opened = [f"--add-opens=java.base/{name}=ALL-UNNAMED" for name in _OPENED]
-    return [*JAVA, *opened, "-cp", classpath("spark"), str(program)]
+    unsafe = "--sun-misc-unsafe-memory-access=allow"  # for the Arrow in Iceberg's reader
+    return [*JAVA, *opened, unsafe, "-cp", classpath("spark"), str(program)]

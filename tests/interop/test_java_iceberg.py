@@ -1,8 +1,6 @@
 """Apache Iceberg's own REST catalog keeps the tables of topics, and Apache Spark and Trino read them."""
 
 import json
-import re
-import shutil
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -29,21 +27,12 @@ def rest_catalog(tmp_path: Path) -> Iterator[str]:
         yield address
 
 
-def newest_java() -> str:
-    """Of those that are installed side by side, since Spark does not run on what Trino needs."""
-    versions = {0: Path()}
-    for release in Path(shutil.which("java") or "").resolve().parents[2].glob("*/release"):
-        if found := re.search(r'JAVA_VERSION="(\d+)', release.read_text()):
-            versions[int(found[1])] = release.parent
-    assert max(versions) >= 24, "Trino needs Java 24 or newer: install it beside the one that is on the PATH."
-    return str(versions[max(versions)] / "bin" / "java")
-
-
 @pytest.fixture
 def trino(rest_catalog: str, tmp_path: Path) -> Iterator[str]:
     """Its address."""
     program = str(_HERE / "trino" / "TrinoServer.java")
-    with serving(tmp_path, newest_java(), "-Xmx1g", "-cp", classpath("trino"), program, rest_catalog) as address:
+    java = ("java", "-Xmx1g", "--add-modules=jdk.incubator.vector")
+    with serving(tmp_path, *java, "-cp", classpath("trino"), program, rest_catalog) as address:
         yield address
 
 

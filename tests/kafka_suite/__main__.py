@@ -112,7 +112,7 @@ def _open_folder(options: argparse.Namespace, classes: Sequence[SuiteClass]) -> 
 
 def _check_tools() -> None:
     if not all(map(shutil.which, ("java", "javac", "mvn", "unshare"))):
-        raise OSError("Kafka's tests need Linux, JDK 17 and Maven: install them first.")
+        raise OSError("Kafka's tests need Linux, JDK 25 and Maven: install them first.")
     if subprocess.run([*ISOLATED, "true"], check=False).returncode:
         raise OSError("Kafka's tests need a network namespace: install iproute2, and allow user namespaces.")
 

@@ -53,7 +53,7 @@ def missing_tools(name: str = _KAFKA) -> str | None:
     missing = [tool for tool in needed if shutil.which(tool) is None]
     if missing:
         return (
-            f"Apache Kafka needs Java 17 and Maven; {' and '.join(missing)} cannot be found here, so install them "
+            f"Apache Kafka needs Java 25 and Maven; {' and '.join(missing)} cannot be found here, so install them "
             "first."
         )
     return None

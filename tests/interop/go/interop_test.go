@@ -197,7 +197,7 @@ func TestTransactionsAreWholeOrNotThere(t *testing.T) {
 	createTopic(t, topic, 3)
 	ctx, producer := connect(t, kgo.TransactionalID(topic), kgo.DefaultProduceTopic(topic))
 	written := 0
-	for n := 0; n < 30; n++ {
+	for n := range 30 {
 		isCommit := n%3 != 2
 		if err := producer.BeginTransaction(); err != nil {
 			t.Fatal(err)
@@ -356,7 +356,7 @@ func TestAdminTopics(t *testing.T) {
 	if topic := listed["go-admin"]; topic.Err != nil || len(topic.Partitions) != 5 {
 		t.Errorf("listed: %+v", topic)
 	}
-	altered := must(admin.AlterTopicConfigs(ctx, []kadm.AlterConfig{{Op: kadm.SetConfig, Name: "max.message.bytes", Value: kadm.StringPtr("2000000")}}, "go-admin"))
+	altered := must(admin.AlterTopicConfigs(ctx, []kadm.AlterConfig{{Op: kadm.SetConfig, Name: "max.message.bytes", Value: new("2000000")}}, "go-admin"))
 	if altered[0].Err != nil {
 		t.Error(altered[0].Err)
 	}

@@ -7,7 +7,7 @@
   <version>1</version>
   <packaging>pom</packaging>
   <properties>
-    <trino.version>476</trino.version>
+    <trino.version>483</trino.version>
   </properties>
   <dependencyManagement>
     <dependencies>

@@ -18,4 +18,4 @@ def test_a_store_that_cannot_be_built_is_left_out_with_one_sentence(
     left = runs.runnable(runs.raylog_servers(), said.append)
     assert [server.name for server in left] == ["file", "object", "s3-standard", "s3-express"]
     assert [sentence.partition(" is not here")[0] for sentence in said] == ["MinIO", "fake-gcs-server", "Azurite"]
-    assert said[0].endswith("without 'go' it cannot be built: install Go 1.24 or newer, and Go's module proxy.")
+    assert said[0].endswith("without 'go' it cannot be built: install Go 1.27 or newer, and Go's module proxy.")
