@@ -23,8 +23,9 @@ jobs:
           fetch-depth: 0 # the upgrade tests take earlier releases from the history
       - uses: actions/setup-python@a309ff8b426b58ec0e2a45f0f869d46889d02405 # v6.2.0
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - uses: mamba-org/setup-micromamba@d7c9bd84e824b79d2af72a2d4196c7f4300d3476
+      - run: echo "$JAVA_HOME_25_X64/bin" >> "$GITHUB_PATH" # the runner's default is an older Java
       # Installing the tools and creating network namespaces need root.
       - run: sudo env "PATH=$PATH" .ci/run
       - uses: actions/upload-artifact@043fb46d1a93c77aae656e7c1c64a875d1fc6a0a # v7.0.1

@@ -20,7 +20,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@a309ff8b426b58ec0e2a45f0f869d46889d02405 # v6.2.0
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - run: make sim MINUTES=120 ARGS="--first=${GITHUB_RUN_NUMBER}000000"
 
   differential:
@@ -32,8 +32,8 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@a309ff8b426b58ec0e2a45f0f869d46889d02405 # v6.2.0
         with:
-          python-version: "3.11"
-      # The runner has Java 17 and Maven.
+          python-version-file: .python-version
+      - run: echo "$JAVA_HOME_25_X64/bin" >> "$GITHUB_PATH" # the runner's default is an older Java
       - run: make differential MINUTES=60 ARGS="--jobs=2 --first=${GITHUB_RUN_NUMBER}000000"
       - uses: actions/upload-artifact@043fb46d1a93c77aae656e7c1c64a875d1fc6a0a # v7.0.1
         if: failure()
