@@ -91,8 +91,8 @@ class _Members:
         async with asyncio.TaskGroup() as tasks:
             while (elapsed := time.perf_counter() - begun) < seconds:
                 due = int(elapsed / _INTERVAL_S * len(self.members))
-                for number in range(sent, due):
-                    tasks.create_task(beat(self.members[number % len(self.members)]))
+                for index in range(sent, due):
+                    tasks.create_task(beat(self.members[index % len(self.members)]))
                 sent = due
                 await asyncio.sleep(_SLICE_S)
         return taken_ms

@@ -163,20 +163,19 @@ async def end_txn(context: RequestContext, request: EndTxnRequest) -> EndTxnResp
     The response is sent once the transaction's outcome is durable. The markers are written to its partitions
     afterwards.
     """
-    response: EndTxnResponse
     try:
         fresh_id = await context.services.broker.producer_ids.next_id() if request.producer_epoch >= LAST_EPOCH else -1
     except RetryError:
-        response = refused(request, ErrorCode.coordinator_not_available)
-    else:
-        response = await ask_or_error(
-            context,
-            request.transactional_id,
-            request,
-            coordinators=TransactionsTopic,
-            fresh_producer_id=fresh_id,
-            may_repeat=True,
-        )
+        refusal: EndTxnResponse = refused(request, ErrorCode.coordinator_not_available)
+        return refusal
+    response: EndTxnResponse = await ask_or_error(
+        context,
+        request.transactional_id,
+        request,
+        coordinators=TransactionsTopic,
+        fresh_producer_id=fresh_id,
+        may_repeat=True,
+    )
     return response
 
 

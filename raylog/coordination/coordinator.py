@@ -110,7 +110,7 @@ _SESSIONS: Final[Mapping[type[Group], Any]] = {
 """For each group type, the module that starts a loaded group's sessions and handles its timers."""
 
 _Handler = Callable[[EffectCollector, Any, Any], Answer | None]
-_HANDLERS: Final[Mapping[type[Group], Mapping[type, _Handler]]] = {
+_HANDLERS: Final[dict[type[Group], dict[type, _Handler]]] = {
     ClassicGroup: {
         JoinGroupRequest: membership.join,
         SyncGroupRequest: membership.sync,
@@ -150,7 +150,7 @@ _KIND_OF: Final = {request: kind for kind in reversed([*_HANDLERS]) for request 
 """The group type that each request class belongs to. If several types handle a request, the first in ``_HANDLERS`` is
 used."""
 
-_CHECKS: Final[Mapping[type, Callable[[Any, GroupSettings], None]]] = {
+_CHECKS: Final[dict[type, Callable[[Any, GroupSettings], None]]] = {
     JoinGroupRequest: membership.check_join,
     ConsumerGroupHeartbeatRequest: heartbeat.check,
     ShareGroupHeartbeatRequest: share_membership.check,

@@ -183,14 +183,9 @@ FORMS: Final[Mapping[str, OtherForm]] = {
     "ListConfigResourcesRequest": OtherForm(  # lists only client metrics subscriptions
         0, lambda request: replace(request, resource_types=(_CLIENT_METRICS,)), _same
     ),
-    "StreamsGroupHeartbeatResponse": OtherForm(  # there is no value for an unknown lag
+    "StreamsGroupHeartbeatResponse": OtherForm(  # the lag has another name, and no value for an unknown one
         0,
-        _same,
-        lambda response: replace(response, acceptable_recovery_lag=max(0, response.acceptable_recovery_lag)),
-    ),
-    "TxnOffsetCommitRequest": OtherForm(  # the epoch field has a different name
-        5,
-        lambda request: replace(request, generation_id_or_member_epoch=getattr(request, "generation_id", -1)),
-        lambda request: _with(request, generation_id=request.generation_id_or_member_epoch),
+        lambda response: replace(response, acceptable_recovery_lag=response.acceptable_recovery_lag_legacy),
+        lambda response: _with(response, acceptable_recovery_lag_legacy=max(0, response.acceptable_recovery_lag)),
     ),
 }

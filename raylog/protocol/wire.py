@@ -28,7 +28,7 @@ from raylog.protocol.gather import GatherBuffer, Part
 from raylog.protocol.guard import MAX_ELEMENTS, MAX_RESPONSE_ELEMENTS, Guard, entity_guard, skip_tags
 from raylog.protocol.kafka import request_class, response_class
 from raylog.protocol.newest import put_records, reader_as
-from raylog.protocol.schemas import OWN_NAMES, load_request_schema, load_response_schema
+from raylog.protocol.schemas import load_request_schema, load_response_schema
 from raylog.protocol.writer import entity_writer
 
 _REQUEST = struct.Struct(">hhih")
@@ -235,7 +235,7 @@ def prepare(api_key: int, versions: Iterable[int]) -> None:
 
 def api_name(api_key: int) -> str:
     """Return Kafka's name for an API, such as ``OffsetCommit``, or ``API 123`` for an unknown key."""
-    name = api_key_map.get(api_key, OWN_NAMES.get(api_key))
+    name = api_key_map.get(api_key)
     return f"API {api_key}" if name is None else name.title().replace("_", "")
 
 

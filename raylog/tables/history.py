@@ -104,7 +104,8 @@ class LastCommit:
             return None
         stored = json.loads(properties[LAST_COMMIT])
         values = {name: stored[name] for name in cls.__slots__}
-        return cls(**values | {name: tuple(stored[name]) for name in ("position", "recorded_from")})
+        values |= {name: tuple(stored[name]) for name in ("position", "recorded_from")}
+        return cls(**values)
 
 
 def record(table: Table, snapshot: Snapshot, state: State, *, resumes: bool) -> tuple[Snapshot, dict[str, str]]:

@@ -4,6 +4,7 @@ The standard library defines the results. orjson is faster, and handles the valu
 """
 
 import json
+import re
 from collections.abc import Iterator
 from typing import Any, Final
 
@@ -13,12 +14,13 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from raylog.values import native
-from raylog.values.native.json import is_json
 from raylog.values.variants import as_numpy
 
 _LONG_INTEGER: Final = r"(^|[\s:,\[])(-?\d{20}|-9\d{18})"
 """Matches every integer beyond 64 bits, which orjson would round."""
 _INTEGER_LENGTH_MAX: Final = 100
+_STRING_OR_BRACKET: Final = re.compile(r'"(?:[^"\\]|\\.)*+"?|[][{}]')
+_LEVELS_PER_PART: Final = 100
 
 
 class Verbatim:
@@ -72,9 +74,36 @@ def _parse(value: bytes) -> Any:
     try:
         return _DECODER.decode(value.decode(json.detect_encoding(value), "surrogatepass"))
     except RecursionError:
-        if is_json(value):
-            return Verbatim(value.decode())
-        raise ValueError("it is deeply nested and malformed.") from None
+        try:
+            _check_in_parts(text := value.decode())
+        except ValueError:
+            raise ValueError("it is deeply nested and malformed.") from None
+        return Verbatim(text)
+
+
+def _check_in_parts(text: str) -> None:
+    """Raise ValueError unless ``text`` is one JSON value, however deeply nested. Parsers limit the depth, so each inner
+    part is parsed alone, and then replaced by an empty array."""
+    parts: list[list[str]] = [[]]
+    depth = start = 0
+    for token in _STRING_OR_BRACKET.finditer(text):
+        if token[0] in ("[", "{"):
+            depth += 1
+            if depth % _LEVELS_PER_PART == 0:
+                parts[-1].append(text[start : token.start()])
+                parts.append([])
+                start = token.start()
+        elif token[0] in ("]", "}"):
+            if depth == 0:
+                raise ValueError("A bracket closes nothing.")
+            if depth % _LEVELS_PER_PART == 0:
+                _DECODER.decode("".join(parts.pop()) + text[start : token.end()])
+                parts[-1].append("[]")
+                start = token.end()
+            depth -= 1
+    if depth:
+        raise ValueError("A bracket is not closed.")
+    _DECODER.decode("".join(parts[0]) + text[start:])
 
 
 def written(value: Any) -> bytes:

@@ -50,7 +50,6 @@ class Groups:
             "group_id": group.id,
             "never_had_member": not group.had_member,
             "member_id": member_id,
-            "generation_id": generation,
             "generation_id_or_member_epoch": generation,
             "topics": [topic.key | {"partitions": [offset]}],
         }

@@ -1,11 +1,13 @@
 """The golden files of streams groups in ``__consumer_offsets``, made by Kafka 4.4.0's own classes
 (``StreamsRecords.java``). Kafka has no record of a description."""
 
+from kio.schema.streams_group_heartbeat.v1.request import KeyValue, Topology
+from kio.schema.streams_group_heartbeat.v1.response import Endpoint
+
 from raylog.coordination.consumer.members import CurrentAssignment, MemberState
 from raylog.coordination.records import Part
 from raylog.coordination.streams.members import Duty, Role, StreamsMetadata
 from raylog.coordination.streams.records import RECORDS, Description
-from raylog.protocol.schemas.streams_group_heartbeat_v1 import Endpoint, KeyValue, Topology
 from tests.golden.kafka import record_key, record_value
 from tests.harness.streams_topology import copartition, internal_topic, subtopology
 

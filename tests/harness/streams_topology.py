@@ -2,13 +2,7 @@
 
 from typing import Any
 
-from raylog.protocol.schemas.streams_group_heartbeat_v1 import (
-    CopartitionGroup,
-    KeyValue,
-    Subtopology,
-    TopicInfo,
-    Topology,
-)
+from kio.schema.streams_group_heartbeat.v1.request import CopartitionGroup, KeyValue, Subtopology, TopicInfo, Topology
 
 
 def internal_topic(name: str, partitions: int = 0, replication_factor: int = 0, policy: str = "delete") -> TopicInfo:

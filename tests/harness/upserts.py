@@ -99,7 +99,7 @@ class UpsertTable:
 
     def duckdb_rows(self):
         with duckdb_with_iceberg() as duckdb:
-            return _by_key(duckdb.execute("FROM iceberg_scan(?)", [self.table.metadata_location]).to_arrow_table())
+            return _by_key(duckdb.sql("FROM iceberg_scan(?)", params=[self.table.metadata_location]).to_arrow_table())
 
 
 def _encoded(key):

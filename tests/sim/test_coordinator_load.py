@@ -28,7 +28,7 @@ async def commit(client):
     values = {"committed_offset": 1, "committed_leader_epoch": -1, "committed_metadata": ""}
     partition = part_of(OFFSET_COMMIT, "OffsetCommitRequestPartition", partition_index=0, **values)
     topic = part_of(OFFSET_COMMIT, "OffsetCommitRequestTopic", name="orders", partitions=(partition,))
-    member = {"generation_id_or_member_epoch": -1, "generation_id": -1, "member_id": "", "group_instance_id": None}
+    member = {"generation_id_or_member_epoch": -1, "member_id": "", "group_instance_id": None}
     response = await client.ask(OFFSET_COMMIT, "OffsetCommit", group_id=client.name, topics=(topic,), **member)
     return response.topics[0].partitions[0].error_code is ErrorCode.none
 

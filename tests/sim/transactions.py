@@ -224,7 +224,6 @@ class Transactor(Listener):
             "TxnOffsetCommit",
             transactional_id=self._id,
             group_id=group_of(self._id),
-            generation_id=-1,
             member_id="",
             group_instance_id=None,
             topics=(part_of(api, "TxnOffsetCommitRequestTopic", name=part.topic, partitions=(partition,)),),

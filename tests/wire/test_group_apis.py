@@ -331,7 +331,6 @@ def test_a_transaction_commits_offsets(
             "TxnOffsetCommit",
             **transaction,
             group_id=to,
-            generation_id=generation,
             generation_id_or_member_epoch=generation,
             topics=(connection.part(key, version, "TxnOffsetCommitRequestTopic", **named),),
         )

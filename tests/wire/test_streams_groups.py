@@ -3,18 +3,19 @@
 import json
 import uuid
 from collections.abc import Iterator
+from dataclasses import astuple
 from typing import Any
 
 import pytest
 from kio.schema.errors import ErrorCode
-
-from raylog.coordination.internal import group_partition
-from raylog.protocol.internal.versions import Api
-from raylog.protocol.schemas.streams_group_topology_description_update_v0 import (
+from kio.schema.streams_group_topology_description_update.v0.request import (
     TopologyDescription,
     TopologyDescriptionNode,
     TopologyDescriptionSubtopology,
 )
+
+from raylog.coordination.internal import group_partition
+from raylog.protocol.internal.versions import Api
 from raylog.protocol.values import i8, to_ms
 from tests.harness.cluster import running
 from tests.harness.command import run_command
@@ -128,7 +129,8 @@ def test_a_member_describes_the_topology_when_it_is_asked(cluster, make_topic) -
     assert described(is_whole=True) == (1, None, "sticky")
     said, taken = push(3)
     assert taken.error_code is ErrorCode.none
-    assert described(is_whole=True) == (3, said, "sticky")
+    status, shown, assignor = described(is_whole=True)
+    assert (status, astuple(shown), assignor) == (3, astuple(said), "sticky")
     assert described(is_whole=False) == (0, None, "sticky")
     assert not member.beat(version=1).topology_description_required
     connection.close()

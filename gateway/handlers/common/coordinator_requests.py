@@ -156,7 +156,6 @@ async def forward_to_coordinator(
     key, version = context.head.api_key, context.head.api_version
     own_version = INTERNAL_VERSIONS[key]
     is_relayed = version == own_version and not has_parts
-    response: Payload
     try:
         if is_relayed:
             body = context.frame[context.head.body_start :]
@@ -164,7 +163,7 @@ async def forward_to_coordinator(
         else:
             frame = await _send(context, request.group_id, request, timeout_s=timeout_s, user=user)
     except UNANSWERED as error:
-        response = refused(request, coordinator_code(error), None, **otherwise)
+        response: Payload = refused(request, coordinator_code(error), None, **otherwise)
         return response
     success = frame if is_relayed else _OLD_SUCCESSES.get((key, version))
     return success if success is not None and is_plain_success(frame) else read_response(key, own_version, frame)

@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from kio.schema.errors import ErrorCode
+from kio.schema.streams_group_topology_description_update.v0.request import TopologyDescription
 
 from raylog.coordination.effects import EffectCollector
 from raylog.coordination.internal import ClientRequest
@@ -27,7 +28,6 @@ from raylog.protocol.kafka.streams_groups import (
     StreamsGroupTopologyDescriptionUpdateRequest,
     StreamsGroupTopologyDescriptionUpdateResponse,
 )
-from raylog.protocol.schemas.streams_group_describe_v1 import TopologyDescription
 from raylog.protocol.structures import encode_structure
 from raylog.protocol.values import NO_THROTTLE
 

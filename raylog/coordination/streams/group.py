@@ -8,6 +8,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, ClassVar, NamedTuple
 
+from kio.schema.streams_group_heartbeat.v1.request import Topology
+
 from raylog.coordination.consumer.members import CurrentAssignment
 from raylog.coordination.consumer.reconciled_group import ReconciledGroup
 from raylog.coordination.group import CommitRequest
@@ -16,7 +18,6 @@ from raylog.coordination.streams.members import Duty, Role, StreamsMember
 from raylog.coordination.streams.records import RECORDS, Description
 from raylog.coordination.streams.topology import Plan, inputs, topics_of
 from raylog.protocol.layouts import Record
-from raylog.protocol.schemas.streams_group_heartbeat_v1 import Topology
 
 
 class DescriptionRequest(NamedTuple):

@@ -10,8 +10,10 @@ from dataclasses import dataclass, field
 from enum import IntEnum
 from typing import Any, Final, NamedTuple
 
+from kio.schema.streams_group_heartbeat.v1.request import KeyValue
+from kio.schema.streams_group_heartbeat.v1.response import Endpoint
+
 from raylog.coordination.consumer.members import EpochMember
-from raylog.protocol.schemas.streams_group_heartbeat_v1 import Endpoint, KeyValue
 
 
 class Role(IntEnum):

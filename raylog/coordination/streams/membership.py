@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Final
 
 from kio.schema.errors import ErrorCode
+from kio.schema.streams_group_heartbeat.v1.request import TopicInfo, Topology
 
 from raylog.coordination.consumer.participation import check_capacity
 from raylog.coordination.consumer.reconciliation import (
@@ -40,7 +41,6 @@ from raylog.model.settings import group_config
 from raylog.protocol.internal.coordination import ClientContext
 from raylog.protocol.kafka.streams_groups import StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse
 from raylog.protocol.layouts import is_writable
-from raylog.protocol.schemas.streams_group_heartbeat_v1 import TopicInfo, Topology
 from raylog.protocol.values import to_ms
 
 

@@ -11,6 +11,9 @@ description record is also specific to Raylog, as Kafka passes descriptions to a
 
 from typing import Any, Final, NamedTuple
 
+from kio.schema.streams_group_heartbeat.v1.request import CopartitionGroup, KeyValue, Subtopology, TopicInfo, Topology
+from kio.schema.streams_group_heartbeat.v1.response import Endpoint
+
 from raylog.coordination.consumer.records import reconciled
 from raylog.coordination.records import Part
 from raylog.coordination.streams.members import Duty, Role, StreamsMetadata, Tasks
@@ -32,14 +35,6 @@ from raylog.protocol.layouts import (
     nullable,
     numbers,
     structure,
-)
-from raylog.protocol.schemas.streams_group_heartbeat_v1 import (
-    CopartitionGroup,
-    Endpoint,
-    KeyValue,
-    Subtopology,
-    TopicInfo,
-    Topology,
 )
 
 _STANDBYS: Final = "num.standby.replicas"

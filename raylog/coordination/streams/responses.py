@@ -5,6 +5,10 @@ from functools import lru_cache
 from typing import Any, Final, cast
 
 from kio.schema.errors import ErrorCode
+from kio.schema.streams_group_describe.v1 import response as describe_schema
+from kio.schema.streams_group_describe.v1.request import StreamsGroupDescribeRequest
+from kio.schema.streams_group_heartbeat.v1 import response as heartbeat_schema
+from kio.schema.streams_group_heartbeat.v1.request import TopicInfo
 
 from raylog.coordination.effects import EffectCollector
 from raylog.coordination.internal import ClientRequest
@@ -13,9 +17,6 @@ from raylog.coordination.streams import assignor
 from raylog.coordination.streams.group import StreamsGroup
 from raylog.coordination.streams.members import FIELDS, Role, StreamsMember, Tasks
 from raylog.coordination.streams.topology import Status, inputs
-from raylog.protocol.schemas import streams_group_describe_v1 as describe_schema
-from raylog.protocol.schemas import streams_group_heartbeat_v1 as heartbeat_schema
-from raylog.protocol.schemas.streams_group_heartbeat_v1 import TopicInfo
 from raylog.protocol.structures import decode_structure
 from raylog.protocol.values import NO_THROTTLE, group_id, i8, i32, ms, topic_name
 
@@ -114,7 +115,7 @@ def _partitions(
 
 
 def described(
-    _collector: EffectCollector, group: StreamsGroup, event: ClientRequest[describe_schema.StreamsGroupDescribeRequest]
+    _collector: EffectCollector, group: StreamsGroup, event: ClientRequest[StreamsGroupDescribeRequest]
 ) -> describe_schema.StreamsGroupDescribeResponse:
     description, status = None, _NOT_REQUESTED
     if event.request.include_topology_description:

@@ -15,10 +15,11 @@ from dataclasses import dataclass, field, replace
 from enum import IntEnum
 from typing import NamedTuple
 
+from kio.schema.streams_group_heartbeat.v1.request import Subtopology, TopicInfo, Topology
+
 from raylog.model.errors import InvalidError
 from raylog.model.routing import GroupsTopic, TransactionsTopic
 from raylog.model.settings.topic_config import topic_name_fault
-from raylog.protocol.schemas.streams_group_heartbeat_v1 import Subtopology, TopicInfo, Topology
 from raylog.protocol.values import i32
 
 

@@ -104,6 +104,6 @@ def _useful(cores: Floats, fixed: Floats | float) -> Floats:
 
 def _nodes_by_id(hosts: Mapping[BrokerId, Host] | Mapping[LeaderId, Host], used: Ids) -> Ids:
     """Return each id's node, or 0 if it has none. A spare last element serves the id -1."""
-    nodes = np.zeros(max([int(used.max()), *hosts]) + 2, int)
+    nodes: Ids = np.zeros(max([int(used.max()), *hosts]) + 2, int)
     nodes[list(hosts)] = [host.index for host in hosts.values()]
     return nodes

@@ -13,7 +13,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Self, cast
+from typing import Self
 
 import psutil
 from confluent_kafka import KafkaException
@@ -78,7 +78,7 @@ class Server(ABC):
         return {"bootstrap.servers": self.bootstrap, **self.client_settings}
 
     def admin(self) -> AdminClient:
-        return AdminClient(cast("dict[str, Any]", {**self.connection, "log_level": 0}))
+        return AdminClient({**self.connection, "log_level": 0})
 
     @abstractmethod
     def command(self) -> Sequence[str]:

@@ -1,5 +1,7 @@
 """The message classes for classic group membership, and for the APIs common to all group types."""
 
+from kio.schema.delete_groups.v3.request import DeleteGroupsRequest
+from kio.schema.delete_groups.v3.response import DeletableGroupResult, DeleteGroupsResponse
 from kio.schema.describe_groups.v6.request import DescribeGroupsRequest
 from kio.schema.describe_groups.v6.response import DescribedGroup, DescribedGroupMember, DescribeGroupsResponse
 from kio.schema.find_coordinator.v6.request import FindCoordinatorRequest
@@ -14,5 +16,3 @@ from kio.schema.list_groups.v5.request import ListGroupsRequest
 from kio.schema.list_groups.v5.response import ListedGroup, ListGroupsResponse
 from kio.schema.sync_group.v5.request import SyncGroupRequest, SyncGroupRequestAssignment
 from kio.schema.sync_group.v5.response import SyncGroupResponse
-
-from raylog.protocol.schemas.delete_groups_v3 import DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse

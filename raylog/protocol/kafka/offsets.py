@@ -22,13 +22,12 @@ from kio.schema.offset_delete.v0.response import (
 from kio.schema.offset_fetch.v10 import request as fetch
 from kio.schema.offset_fetch.v10 import response as fetched
 from kio.schema.offset_fetch.v10.response import OffsetFetchResponsePartitions
+from kio.schema.txn_offset_commit.v6 import request as txn_commit
+from kio.schema.txn_offset_commit.v6 import response as txn_committed
+from kio.schema.txn_offset_commit.v6.request import TxnOffsetCommitRequestPartition
+from kio.schema.txn_offset_commit.v6.response import TxnOffsetCommitResponsePartition
 from kio.schema.types import TopicName
 
-from raylog.protocol.schemas import txn_offset_commit_v6 as of_transaction
-from raylog.protocol.schemas.txn_offset_commit_v6 import (
-    TxnOffsetCommitRequestPartition,
-    TxnOffsetCommitResponsePartition,
-)
 from raylog.protocol.values import ms64
 
 _STRING: Final = {"kafka_type": "string"}
@@ -94,23 +93,23 @@ class OffsetFetchResponse(fetched.OffsetFetchResponse):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class TxnOffsetCommitRequestTopic(of_transaction.TxnOffsetCommitRequestTopic):
+class TxnOffsetCommitRequestTopic(txn_commit.TxnOffsetCommitRequestTopic):
     topic_id: UUID | None = field(metadata=_UUID, default=None)
     name: TopicName | None = field(metadata=_STRING, default=None)
     """The topic name, sent up to version 5."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class TxnOffsetCommitRequest(of_transaction.TxnOffsetCommitRequest):
+class TxnOffsetCommitRequest(txn_commit.TxnOffsetCommitRequest):
     topics: tuple[TxnOffsetCommitRequestTopic, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class TxnOffsetCommitResponseTopic(of_transaction.TxnOffsetCommitResponseTopic):
+class TxnOffsetCommitResponseTopic(txn_committed.TxnOffsetCommitResponseTopic):
     topic_id: UUID | None = field(metadata=_UUID, default=None)
     name: TopicName | None = field(metadata=_STRING, default=None)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class TxnOffsetCommitResponse(of_transaction.TxnOffsetCommitResponse):
+class TxnOffsetCommitResponse(txn_committed.TxnOffsetCommitResponse):
     topics: tuple[TxnOffsetCommitResponseTopic, ...]

@@ -13,19 +13,11 @@ from kio import index
 from kio.schema.index import PayloadEntityType, api_key_map, schema_name_map
 
 OWN: Final[Mapping[tuple[int, int], str]] = {
-    (18, 5): "api_versions_v5",
-    (28, 6): "txn_offset_commit_v6",
-    (42, 3): "delete_groups_v3",
     (65, 0): "describe_transactions_v0",
     (66, 1): "list_transactions_v1",
     (66, 2): "list_transactions_v2",
-    (88, 1): "streams_group_heartbeat_v1",
-    (89, 1): "streams_group_describe_v1",
-    (93, 0): "streams_group_topology_description_update_v0",
 }
 """The modules of this package, by API key and version."""
-OWN_NAMES: Final[Mapping[int, str]] = {key: name.rpartition("_v")[0] for (key, _), name in OWN.items()}
-"""The names of the APIs in ``OWN``, by API key."""
 
 
 def load_types(api_key: int, version: int, direction: PayloadEntityType) -> ModuleType:

@@ -34,7 +34,9 @@ def place_at(rows: pa.Table, index: int) -> Place:
 def ends(places: pa.Table) -> tuple[Place, Place]:
     """Return the earliest and the latest place."""
     times = numbers(places, "timestamp")
-    return place_at(places, int(times.argmin())), place_at(places, len(times) - 1 - int(times[::-1].argmax()))
+    return place_at(places, int(times.argmin(axis=0))), place_at(
+        places, len(times) - 1 - int(times[::-1].argmax(axis=0))
+    )
 
 
 def is_committed(place: Place, offsets: Mapping[int, int]) -> bool:

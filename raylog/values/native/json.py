@@ -60,16 +60,6 @@ def _all_objects(texts: pa.Array, fields: pa.StructType) -> pa.StructArray:
     return maps.restored(found, fields) if maps else found
 
 
-def is_json(text: bytes) -> bool:
-    """Return whether ``text`` is one JSON value, however deeply nested."""
-    # Text such as `1, "w": 2` or `1, 2` is valid in only one of the two lines.
-    lines = b'{"v":%b}\n{"v":[%b]}\n' % (text, text)
-    try:
-        return len(_read(pa.py_buffer(lines), pa.schema({"absent": pa.bool_()}), "ignore")) == 2
-    except ValueError:
-        return False
-
-
 def _read(lines: pa.Buffer, schema: pa.Schema, other_fields: str) -> pa.Table:
     if not np.frombuffer(lines, np.uint8).min():
         raise ValueError("The parser would take a zero byte for the end of its input.")

@@ -28,7 +28,6 @@ from raylog.protocol import guard, wire, writer
 from raylog.protocol.gather import GatherBuffer, RecordsParts
 from raylog.protocol.guard import MAX_ELEMENTS
 from raylog.protocol.messages import make
-from raylog.protocol.schemas import OWN
 from raylog.protocol.values import i16, i32, ms, ms64, records, timestamp, to_ms, to_timestamp_ms, topic_name
 from raylog.protocol.wire import (
     RequestHead,
@@ -46,19 +45,18 @@ from raylog.protocol.wire import (
     with_header,
 )
 
-# The share-group and streams-group APIs are not served, but their kio schemas are still checked.
 REQUESTS = [
     (key, version)
     for key, name in sorted(api_key_map.items())
     for version, types in schema_name_map[name].items()
     if EntityType.request in types
-] + sorted(OWN)
+]
 RESPONSES = [
     (key, version)
     for key, name in sorted(api_key_map.items())
     for version, types in schema_name_map[name].items()
     if EntityType.response in types
-] + sorted(OWN)
+]
 
 
 def example(schema: Any, elements: int) -> Any:

@@ -107,7 +107,7 @@ def test_every_record_reaches_an_iceberg_table(history, seed, names, catalog):
     table = catalog.load_table(("shop", "orders"))
     assert len(table.scan().to_arrow()) == len(samples)
     with duckdb_with_iceberg() as duckdb:  # pyiceberg reads a null list of structs as an empty one
-        found = duckdb.execute('FROM iceberg_scan(?) ORDER BY "offset"', [table.metadata_location])
+        found = duckdb.sql('FROM iceberg_scan(?) ORDER BY "offset"', params=[table.metadata_location])
         check_rows(samples, found.to_arrow_table().to_pylist())
 
 

@@ -181,7 +181,7 @@ def test_engines_read_deeply_nested_values(catalog, start, end):
     assert offsets_in(catalog, "orders") == [(0, 0)]
     with duckdb_with_iceberg() as duckdb:
         location = catalog.load_table(("shop", "orders")).metadata_location
-        assert "core" in str(duckdb.execute("SELECT a FROM iceberg_scan(?)", [location]).to_arrow_table().to_pylist())
+        assert "core" in str(duckdb.execute("SELECT a FROM iceberg_scan(?)", [location]).fetchall())
 
 
 def test_a_time_keeps_its_nanoseconds():

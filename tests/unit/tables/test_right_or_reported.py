@@ -160,7 +160,7 @@ class Run:
         settled = {row["serial"] for row in live} | {n for n, one in versions.items() if one.ended_us < unread_us}
         names = {name for one in versions.values() for name in one.values}
         for condition, parameters, holds in self._filters([one.values for one in versions.values()]):
-            rows = self._duckdb.execute(f"FROM t WHERE {condition}", parameters).to_arrow_table().to_pylist()
+            rows = self._duckdb.sql(f"FROM t WHERE {condition}", params=parameters).to_arrow_table().to_pylist()
             found = _comparable((row for row in rows if row["serial"] in settled), names)
             assert found == _comparable(filter(holds, live), names), f"WHERE {condition} {str(parameters)[:60]}"
 

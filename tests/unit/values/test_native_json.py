@@ -12,6 +12,7 @@ from raylog.values import json_columns, json_reader
 from raylog.values.field_marks import REST, ROLE, mark
 from raylog.values.json_columns import struct_of
 from raylog.values.json_groups import json_groups
+from raylog.values.json_objects import _check_in_parts
 from raylog.values.native import python_only
 from raylog.values.native.json import objects_of
 
@@ -174,6 +175,18 @@ def test_no_nesting_overflows_the_stack(depth):
     groups, misfits = json_groups(pa.array([*[b'{"a":{"a":1}}'] * 512, deep, deep[:-1], deep + b',"w":1']))
     assert misfits.keys() == {513, 514}
     assert groups[-1].positions.tolist() == [512]
+
+
+@pytest.mark.parametrize("depth", [99, 100, 250])
+@pytest.mark.parametrize("inner", ['"]\\"["', "1,{}", "", "1,", "{]", "{1}", '"open', "]", "] [", "1][2", "\0"])
+def test_a_check_in_parts_agrees_with_the_parser(depth, inner):
+    def is_valid(check):
+        with suppress(ValueError):
+            check("[" * depth + inner + "]" * depth)
+            return True
+        return False
+
+    assert is_valid(_check_in_parts) == is_valid(json.loads)
 
 
 @pytest.mark.long

@@ -62,7 +62,8 @@ class _AsSigned:
     def request(self, method: str, url: URL, **kwargs: Any) -> Any:
         if url.raw_host and url.raw_host != url.raw_host.lower():
             url = url.with_host(url.raw_host.lower())
-        return self.connections.request(method, url, **kwargs | {"allow_redirects": False})
+        kwargs["allow_redirects"] = False
+        return self.connections.request(method, url, **kwargs)
 
 
 class HttpSession(AIOHTTPSession):  # type: ignore[misc]

@@ -3,6 +3,9 @@
 from typing import Any
 
 import pytest
+from kio.schema.streams_group_heartbeat.v1 import request as told_by
+from kio.schema.streams_group_heartbeat.v1.request import Topology
+from kio.schema.streams_group_heartbeat.v1.response import Endpoint
 
 from raylog.coordination.effects import CreateTopics, Effect, TopicsCreated
 from raylog.coordination.internal import ClientRequest
@@ -10,8 +13,6 @@ from raylog.coordination.messages import LEAVING
 from raylog.coordination.settings import GroupSettings
 from raylog.coordination.streams.members import FIELDS, Duty, Role, Tasks
 from raylog.protocol.kafka.streams_groups import StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest
-from raylog.protocol.schemas import streams_group_heartbeat_v1 as told_by
-from raylog.protocol.schemas.streams_group_heartbeat_v1 import Endpoint, Topology
 from raylog.protocol.values import ms
 from tests.harness.coordinator_requests import client
 from tests.harness.streams_topology import internal_topic, subtopology

@@ -5,14 +5,14 @@ from typing import Any
 
 import pytest
 from kio.schema.errors import ErrorCode
-
-from raylog.coordination.internal import ClientRequest
-from raylog.protocol.kafka.streams_groups import StreamsGroupTopologyDescriptionUpdateRequest
-from raylog.protocol.schemas.streams_group_describe_v1 import (
+from kio.schema.streams_group_describe.v1.response import (
     TopologyDescription,
     TopologyDescriptionNode,
     TopologyDescriptionSubtopology,
 )
+
+from raylog.coordination.internal import ClientRequest
+from raylog.protocol.kafka.streams_groups import StreamsGroupTopologyDescriptionUpdateRequest
 from tests.harness.coordinator_requests import client
 from tests.unit.coordination.streams.conftest import COUNTS
 

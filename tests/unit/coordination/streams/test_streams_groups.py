@@ -5,12 +5,12 @@ from types import SimpleNamespace
 
 import pytest
 from kio.schema.errors import ErrorCode
+from kio.schema.streams_group_heartbeat.v1.response import Endpoint
 
 from raylog.coordination.settings import GroupSettings
 from raylog.coordination.streams.members import Role, tasks_in
 from raylog.coordination.streams.topology import StatusCode
 from raylog.model.acls import Acl, Operation, Pattern, Permission, Resource
-from raylog.protocol.schemas.streams_group_heartbeat_v1 import Endpoint
 from tests.harness import coordinator_requests as requests
 from tests.harness import share_requests
 from tests.harness.streams_topology import application, subtopology
