@@ -28,6 +28,8 @@ def raylog_kafka_session() -> Iterator[KafkaCluster]:
 
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "raylog(topics, settings, registry): the options of raylog_kafka's cluster")
+    if FINDER.binaries:  # mypyc's coroutines cause this warning, and as an error it would fail the cluster's requests
+        config.addinivalue_line("filterwarnings", r"ignore:the \(type, exc, tb\) signature of throw:DeprecationWarning")
 
 
 def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
