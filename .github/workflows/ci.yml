@@ -25,7 +25,10 @@ jobs:
         with:
           python-version-file: .python-version
       - uses: mamba-org/setup-micromamba@d7c9bd84e824b79d2af72a2d4196c7f4300d3476
-      - run: echo "$JAVA_HOME_25_X64/bin" >> "$GITHUB_PATH" # the runner's default is an older Java
+      - uses: actions/setup-java@be666c2fcd27ec809703dec50e508c2fdc7f6654 # v5.2.0
+        with:
+          distribution: temurin
+          java-version: "25"
       # Installing the tools and creating network namespaces need root.
       - run: sudo env "PATH=$PATH" .ci/run
       - uses: actions/upload-artifact@043fb46d1a93c77aae656e7c1c64a875d1fc6a0a # v7.0.1

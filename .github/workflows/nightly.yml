@@ -33,7 +33,10 @@ jobs:
       - uses: actions/setup-python@a309ff8b426b58ec0e2a45f0f869d46889d02405 # v6.2.0
         with:
           python-version-file: .python-version
-      - run: echo "$JAVA_HOME_25_X64/bin" >> "$GITHUB_PATH" # the runner's default is an older Java
+      - uses: actions/setup-java@be666c2fcd27ec809703dec50e508c2fdc7f6654 # v5.2.0
+        with:
+          distribution: temurin
+          java-version: "25"
       - run: make differential MINUTES=60 ARGS="--jobs=2 --first=${GITHUB_RUN_NUMBER}000000"
       - uses: actions/upload-artifact@043fb46d1a93c77aae656e7c1c64a875d1fc6a0a # v7.0.1
         if: failure()
