@@ -264,6 +264,11 @@ int sem_clockwait(sem_t *semaphore, clockid_t clock, const struct timespec *dead
     return result;
 }
 
+/* So do those of a Python that was built for an older glibc. */
+int sem_timedwait(sem_t *semaphore, const struct timespec *deadline) {
+    return sem_clockwait(semaphore, CLOCK_REALTIME, deadline);
+}
+
 /* A thread waits here for the GIL, and demands it after the timeout. That must take real time, because the clock stands
  * while the GIL's holder runs. The timeout is long, because the holder may be waiting for the shared CPU. */
 int pthread_cond_timedwait(pthread_cond_t *condition, pthread_mutex_t *held, const struct timespec *deadline) {
@@ -281,6 +286,19 @@ static int poll_until(int fd, struct epoll_event *events, int events_max, double
     return found;
 }
 
+/* Poll again, and keep the events that were already found, because an edge-triggered one is not reported twice. */
+static int add_new_events(int fd, struct epoll_event *events, int found, int events_max) {
+    struct epoll_event later[events_max];
+    int earlier = found;
+    for (int new = 0, total = poll_until(fd, later, events_max, 0); new < total; new++) {
+        int known = 0;
+        while (known < earlier && events[known].data.fd != later[new].data.fd) known++;
+        if (known < earlier) events[known].events |= later[new].events;
+        else if (found < events_max) events[found++] = later[new];
+    }
+    return found;
+}
+
 int epoll_pwait(int fd, struct epoll_event *events, int events_max, int timeout_ms, const sigset_t *mask) {
     if (is_event_loop && counts) count(POLLS, 1), charge();
     if (!is_event_loop || !is_virtual || (!timeout_ms && !is_far_ahead()))
@@ -291,7 +309,7 @@ int epoll_pwait(int fd, struct epoll_event *events, int events_max, int timeout_
     if (shared->now_s >= busy_until_s) return found;
     sleep_until(busy_until_s); /* on its own core, the role would not have been idle yet, and needed no wake-up */
     discount();
-    return poll_until(fd, events, events_max, 0);
+    return found < 0 ? found : add_new_events(fd, events, found, events_max);
 }
 
 /* Sockets. Each zone has one node, so a TCP connection that is not a client's crosses zones. */
