@@ -19,6 +19,7 @@ import fastavro
 from raylog.model.errors import InvalidError
 from raylog.registry.formats.avro_text import without_comments
 from raylog.registry.schema import Resolved
+from raylog.values.avro_schema import parse_with_fastavro
 
 _NAMED: Final = ("record", "error", "enum", "fixed")
 _BITS: Final = {"int": 32, "long": 64}
@@ -68,11 +69,11 @@ class AvroEncoder:
         self._named: dict[str, Any] = {}
         try:
             for _, text in schema.imports:
-                fastavro.parse_schema(json.loads(without_comments(text)), named_schemas=self._named)
+                parse_with_fastavro(json.loads(without_comments(text)), self._named)
             # Only a record keeps its named types in fastavro. A record with one field is encoded like that field.
             fields = [{"name": "value", "type": json.loads(without_comments(schema.text))}]
             wrapper = {"type": "record", "name": "RaylogValue", "fields": fields}
-            self._wrapper: Any = fastavro.parse_schema(wrapper, self._named)
+            self._wrapper: Any = parse_with_fastavro(wrapper, self._named)
         except Exception as error:  # fastavro's errors have no common base class
             raise InvalidError(f"the schema cannot be used ({error})") from error
         self._root = self._wrapper["fields"][0]["type"]

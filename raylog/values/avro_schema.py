@@ -50,6 +50,7 @@ IGNORED_LOGICAL_TYPE: Final = "raylog-logical-type"
 _EXACT: Final = Context(prec=DIGITS_MAX)
 _NAMED: Final = "__named_schemas"
 """The attribute in which fastavro keeps a parsed record's named types."""
+_IS_PADDED: Final = "raylog.is_padded"
 _IS_UNBOUNDED: Final = "raylog-is-unbounded"
 
 Named = Mapping[str, Any]
@@ -122,12 +123,32 @@ def parse(schema: str | Mapping[str, Any], named: Named | None = None) -> tuple[
     types = dict(named or {})
     try:
         plain: Any = json.loads(without_comments(schema)) if isinstance(schema, str) else schema
-        parsed = _fastavro().parse_schema(_with_known_logical_types(plain), named_schemas=types)
+        parsed = parse_with_fastavro(_with_known_logical_types(plain), types)
         if isinstance(parsed, dict) and _NAMED in parsed and is_unbounded(parsed, types):
             parsed[_IS_UNBOUNDED] = True
         return parsed, types
     except Exception as error:  # fastavro's errors have no common base class
         raise InvalidError(f"That is no Avro schema: {type(error).__name__} {error}.") from error
+
+
+def parse_with_fastavro(schema: Any, named: dict[str, Any]) -> Any:
+    """Parse a schema, and add its named types to ``named``. Unlike fastavro, Java and the registries accept a fixed
+    type of size 0, so such a type has another size while it is parsed."""
+    parsed = _fastavro().parse_schema(_with_empty_fixed_padded(schema), named_schemas=named)
+    for each in (parsed, *named.values()):
+        if isinstance(each, dict) and each.pop(_IS_PADDED, False):
+            each["size"] = 0
+    return parsed
+
+
+def _with_empty_fixed_padded(schema: Any) -> Any:
+    if isinstance(schema, list):
+        return [_with_empty_fixed_padded(one) for one in schema]
+    if not isinstance(schema, Mapping):
+        return schema
+    if schema.get("type") == "fixed" and schema.get("size") == 0:
+        return {**schema, "size": 1, _IS_PADDED: True}
+    return {name: one if name == "default" else _with_empty_fixed_padded(one) for name, one in schema.items()}
 
 
 @cache

@@ -65,6 +65,7 @@ def request_token(properties: ClientProperties) -> Token:
             given = json.load(response)
         return Token(str(given["access_token"]), float(given.get("expires_in", 0)))
     except urllib.error.HTTPError as error:
+        error.close()
         is_transient = error.code >= 500 or error.code == _TOO_MANY_REQUESTS
         raise (RetryError if is_transient else InvalidError)(f"{refusal}: {error}.") from error
     except OSError as error:

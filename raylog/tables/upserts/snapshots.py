@@ -208,7 +208,8 @@ class NewSnapshot:
         parent_id, number = self._metadata.current_snapshot_id, self._metadata.next_sequence_number()
         version, output = self._metadata.format_version, self._new_output(f"snap-{self._snapshot_id}")
         with write_manifest_list(version, output, self._snapshot_id, parent_id, number, self._compression) as writer:
-            writer.add_manifests(manifests)
+            if manifests:  # DuckDB 2 cannot read an Avro block without records
+                writer.add_manifests(manifests)
         parent = self._metadata.current_snapshot()
         # pyiceberg refuses to calculate the totals of a replace snapshot.
         totals = update_snapshot_summaries(Summary(Operation.OVERWRITE, **counts), parent and parent.summary)
