@@ -33,9 +33,11 @@ def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
     pluginmanager.import_plugin("tests.ci.division")
 
 
-def pytest_configure() -> None:
+def pytest_configure(config: pytest.Config) -> None:
     """Keep pytest-asyncio from creating a default event loop, whose warning would fail a later, unrelated test."""
     asyncio.set_event_loop(None)
+    # Hypothesis looks for its generator's referrers, and does not find a frozen one.
+    config.addinivalue_line("filterwarnings", "ignore:It looks like `register_random`")
 
 
 def _omits_long_tests(config: pytest.Config) -> bool:

@@ -12,7 +12,7 @@ from raylog.version import RELEASE
 from tests.deploy import commands
 from tests.deploy.manifests import DEPLOY, REPOSITORY
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::DeprecationWarning:anyscale")]
 
 _FOLDER = DEPLOY / "anyscale"
 _GUIDE = REPOSITORY / "docs/guides/anyscale.md"

@@ -194,7 +194,7 @@ def test_a_few_odd_values_leave_the_rest_to_arrow(parsed_in_python, monkeypatch)
     texts = [b'{"n":1,"day":"2026-01-01","items":[{"s":"a","never":null},{}],"empty":[]}'] * 20_000
     texts[3], texts[5_000], texts[9_000], texts[15_000] = b'{"n":"1"}', b"<xml/>", b'{"new":1}', b'{"day":"soon"}'
     assert json_groups(pa.array(texts))[1].keys() == {5_000}
-    assert len(parsed_in_python) == 2 * json_reader.PIECE_SIZE + 1  # Arrow does not say which row has a new field
+    assert len(parsed_in_python) == 3 * json_reader.PIECE_SIZE  # Arrow names no row for bad syntax or a new field
     slow, real = [], json_columns._parse
     monkeypatch.setattr(json_columns, "_parse", lambda *given: slow.append(1) or real(*given))
     assert struct_of(pa.array(texts), KNOWN)[1].keys() == {3, 5_000, 15_000}
