@@ -141,7 +141,7 @@ def node_test() -> Callable[..., str]:
     """``node_test(file, name, bootstrap)`` runs one test of ``node/``."""
     _run(["npm", "ci", "--no-audit", "--no-fund", "--ignore-scripts"], cwd=_HERE / "node")
     return lambda file, name, bootstrap, registry="": _run(
-        ["node", "--test", "--test-name-pattern", f"^{name}$", file],
+        ["node", "--test", "--test-reporter=tap", "--test-name-pattern", f"^{name}$", file],
         cwd=_HERE / "node",
         bootstrap=bootstrap,
         registry=registry,

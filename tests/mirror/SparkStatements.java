@@ -8,7 +8,7 @@ import org.apache.spark.sql.SparkSession;
  * argument is the address of the catalog 'lake'.
  */
 final class SparkStatements {
-  public static void main(String[] arguments) {
+  public static void main(String[] arguments) throws Exception {
     var lake = "spark.sql.catalog.lake";
     var builder =
         SparkSession.builder()
