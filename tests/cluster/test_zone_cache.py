@@ -14,6 +14,7 @@ from tests.harness.serve import ServeProcess
 pytestmark = pytest.mark.long
 
 VALUES = [b"%04d" % number * 250 for number in range(40)]
+_SHARED_BYTES = "raylog_gateway_peer_read_bytes_total"
 
 
 def metric(server: ServeProcess, name: str) -> float:
@@ -39,17 +40,18 @@ def test_two_gateways_of_a_node_share_their_reads(start_serve, moto_s3: str, tmp
         producer.produce("shared", value, partition=0)
         assert producer.flush(60) == 0  # a slot for each, so that both gateways own some
 
-    def shared_by_a_consumer() -> float:
-        before = metric(server, "raylog_gateway_peer_read_bytes_total")
+    def consume_shared_reads() -> None:
+        """A gateway publishes its counters once a second."""
+        before = metric(server, _SHARED_BYTES)
         assert consume(server.bootstrap, "shared", len(VALUES)) == VALUES
-        return metric(server, "raylog_gateway_peer_read_bytes_total") - before
+        until(lambda: metric(server, _SHARED_BYTES) > before, "the gateways report shared reads")
 
     for _ in range(3):
-        assert shared_by_a_consumer() > 0
+        consume_shared_reads()
     assert metric(server, "raylog_gateway_peer_read_fallbacks_total") == 0
 
     killed = server.processes("GatewayActor")[-1]
     killed.kill()
     until(lambda: len(set(server.processes("GatewayActor")) - {killed}) == 2, "Ray restarts the gateway")
     until(lambda: are_connected(server), "the gateways are connected again")
-    until(shared_by_a_consumer, "the gateways share again")
+    consume_shared_reads()
