@@ -34,9 +34,8 @@ def place_at(rows: pa.Table, index: int) -> Place:
 def ends(places: pa.Table) -> tuple[Place, Place]:
     """Return the earliest and the latest place."""
     times = numbers(places, "timestamp")
-    return place_at(places, int(times.argmin(axis=0))), place_at(
-        places, len(times) - 1 - int(times[::-1].argmax(axis=0))
-    )
+    earliest, latest = int(times.argmin(axis=0)), len(times) - 1 - int(times[::-1].argmax(axis=0))
+    return place_at(places, earliest), place_at(places, latest)
 
 
 def is_committed(place: Place, offsets: Mapping[int, int]) -> bool:

@@ -54,19 +54,19 @@ def _all_objects(texts: pa.Array, fields: pa.StructType) -> pa.StructArray:
     lines = pc.binary_join_element_wise(b'{"v":', texts, b"}\n", b"")
     data, plain = lines.buffers()[2][: lines.total_values_length], without_maps(fields)
     maps = None if plain == fields else MapsAsArrays(data.to_pybytes(), pa.struct({"v": fields}))
-    (found,) = _read(pa.py_buffer(maps.text) if maps else data, pa.schema({"v": plain}), "error")["v"].chunks
+    (found,) = _read(pa.py_buffer(maps.text) if maps else data, pa.schema({"v": plain}))["v"].chunks
     if len(found) != len(texts) or found.null_count or not _has_plain_numbers(found):
         raise ValueError("Python would read a value differently.")
     return maps.restored(found, fields) if maps else found
 
 
-def _read(lines: pa.Buffer, schema: pa.Schema, other_fields: str) -> pa.Table:
+def _read(lines: pa.Buffer, schema: pa.Schema) -> pa.Table:
     if not np.frombuffer(lines, np.uint8).min():
         raise ValueError("The parser would take a zero byte for the end of its input.")
     table = read_json(
         pa.BufferReader(lines),
         read_options=ReadOptions(use_threads=False, block_size=lines.size),
-        parse_options=ParseOptions(explicit_schema=schema, unexpected_field_behavior=other_fields),
+        parse_options=ParseOptions(explicit_schema=schema, unexpected_field_behavior="error"),
     )
     table.validate(full=True)  # the parser does not check UTF-8, and miscounts the items in lists of nulls
     return table
