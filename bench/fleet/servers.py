@@ -22,7 +22,7 @@ from bench.harness.servers import PASSWORD, USER, KafkaServer, SecuredServer, Se
 from raylog.compiled import CHECKOUT_FOLDER
 from raylog.lab.command import last_line
 from raylog.lab.ports import free_port
-from tests.released.sources import ROOT, extract
+from tests.released.sources import ROOT, extract_server
 
 GATEWAY, LEADERS, BROKER = "gateway", "leaders", "broker"
 LEADER_PROCESSES: Final = 2
@@ -170,7 +170,7 @@ def _extracted(commit: str) -> Path:
     if not tree.exists():
         tree.parent.mkdir(parents=True, exist_ok=True)
         partial = Path(mkdtemp(dir=tree.parent))
-        extract(commit, partial)
+        extract_server(commit, partial)
         partial.rename(tree)
     return tree.resolve()
 

@@ -1,10 +1,6 @@
 """A cluster of a released version gets this one node by node, under load and through kills. Each takes two minutes."""
 
 import asyncio
-import re
-import shutil
-import subprocess
-import sysconfig
 from contextlib import ExitStack, suppress
 from itertools import cycle
 from pathlib import Path
@@ -32,12 +28,12 @@ from raylog.model.errors import RaylogError
 from raylog.model.limits.storage import LogLimits
 from raylog.model.runtime.clock import SystemClock, block, system_random
 from raylog.storage.stores.store_url import opened
-from tests.ci.steps import RELEASES, ROOT
+from tests.ci.steps import RELEASES
 from tests.harness.busy import busy
 from tests.harness.load import create_topic, until
 from tests.harness.standby_controller import wait_for_no_standby, wait_for_standby, wait_for_takeover
 from tests.harness.zoned_nodes import advertised_ports
-from tests.interop.pip_packages import installed
+from tests.released.sources import NoCommitError, extract_server
 
 pytestmark = [pytest.mark.timeout(900), pytest.mark.variant]
 
@@ -85,15 +81,10 @@ LOOKS = 3600
 
 
 def sources_of(release: str, tmp_path: Path) -> Path:
-    """Extract a release's sources from Git's history, and add its kio, whose field names the release depends on."""
-    archive = subprocess.run(["git", "archive", release], cwd=ROOT, capture_output=True, check=False)
-    if archive.returncode != 0:
-        pytest.skip(f"this clone has no commit {release}: 'git fetch --unshallow' brings the whole history")
-    sources = tmp_path / "released"
-    sources.mkdir()
-    subprocess.run(["tar", "-x", "-C", str(sources)], input=archive.stdout, check=True)
-    (kio,) = re.findall(r"^kio==(.+)", (sources / "constraints.txt").read_text(), re.MULTILINE)
-    shutil.copytree(installed("kio", kio, sysconfig.get_python_version()), sources, dirs_exist_ok=True)
+    try:
+        extract_server(release, sources := tmp_path / "released")
+    except NoCommitError as error:
+        pytest.skip(str(error))
     return sources
 
 

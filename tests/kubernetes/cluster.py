@@ -12,6 +12,7 @@ import yaml
 from raylog import __version__
 from tests.ci.steps import RELEASES
 from tests.ci.tree import ROOT
+from tests.released.sources import extract
 
 HERE = Path(__file__).parent
 STATE = Path(os.environ.get("RAYLOG_K8S", ROOT / ".cache" / "kubernetes"))
@@ -37,9 +38,7 @@ def build():
     """Install the programs, and build the images of the last release and of this tree."""
     script("tools")
     if not (STATE / "images" / f"{LAST_VERSION}.tar").exists():
-        LAST_RELEASE.mkdir(parents=True, exist_ok=True)
-        archive = subprocess.run(["git", "archive", RELEASES[-1]], cwd=ROOT, capture_output=True, check=True).stdout
-        subprocess.run(["tar", "-x"], input=archive, cwd=LAST_RELEASE, check=True)
+        extract(RELEASES[-1], LAST_RELEASE)
         script("image", LAST_VERSION, cwd=LAST_RELEASE)
     script("image", __version__)
 

@@ -8,7 +8,8 @@ import pytest
 from packaging.metadata import Metadata
 
 from raylog.version import RELEASE, source_version
-from tests.package.wheels import PIP, ROOT, UV, install, run
+from tests.package.wheels import PIP, UV, install, run
+from tests.released.sources import extract
 
 _INFO = f"raylog-{RELEASE}.dist-info"
 _USERS_PROJECT = """
@@ -84,8 +85,7 @@ def test_a_users_actors_package_is_unaffected(kind, has_init, wheel, tmp_path):
 
 @pytest.mark.parametrize("release", ["e163bbd", "ecb4b499"], ids=["whole-actors-package", "ten-actors-modules"])
 def test_pip_upgrades_a_release_that_installed_actors(release, wheel, tmp_path):
-    run("git", "archive", "--prefix=old/", "--output", tmp_path / "old.tar.gz", release, cwd=ROOT)
-    run("tar", "-xf", "old.tar.gz", cwd=tmp_path)
+    extract(release, tmp_path / "old")
     python = install(tmp_path / "venv", "--no-deps", tmp_path / "old")
     (actors,) = tmp_path.glob("venv/lib/*/site-packages/actors")
     run(python, "-O", "-m", "actors.settings", cwd=tmp_path)  # pip leaves optimised bytecode, and so the folder

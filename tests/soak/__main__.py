@@ -3,7 +3,6 @@
 import argparse
 import os
 import shutil
-import subprocess
 import sys
 import tempfile
 from pathlib import Path
@@ -16,10 +15,11 @@ from raylog.model.runtime.clock import SystemClock
 from tests.chaos.checks import anomalies
 from tests.ci.tree import ROOT
 from tests.harness.offline import OFFLINE
+from tests.released.sources import NoCommitError, extract_server
 from tests.soak.samples import Event, read_samples
 from tests.soak.verdict import failures, findings
 
-_SAMPLES, _JOURNAL = "samples.jsonl", "journal.jsonl"
+_SAMPLES, _JOURNAL, _SOURCES = "samples.jsonl", "journal.jsonl", "sources"
 _SHOWN = 40
 _PROVIDER = Path("tests/soak/provider.py")
 
@@ -35,13 +35,17 @@ def main() -> int:
     if not given.inside:
         if given.folder and given.folder.exists():
             parser.error(f"{given.folder} exists: give the name of a new folder.")
-        os.execv(sys.executable, [*OFFLINE, sys.executable, "-m", "tests.soak", "--inside", *sys.argv[1:]])
+        folder = (given.folder or Path(tempfile.mkdtemp(prefix="raylog-soak-"))).resolve()
+        if given.commit:  # this may download a package, so it cannot wait for the namespaces
+            try:
+                _extract(given.commit, folder / _SOURCES)
+            except NoCommitError as error:
+                parser.error(str(error))
+        folder.mkdir(parents=True, exist_ok=True)
+        os.execv(sys.executable, [*OFFLINE, sys.executable, "-m", "tests.soak", *sys.argv[1:], f"--inside={folder}"])
     assert os.getppid() == 1, "only the new namespaces may be changed"
-    folder = (given.folder or Path(tempfile.mkdtemp(prefix="raylog-soak-"))).resolve()
-    sources = folder / "sources" if given.commit else ROOT
-    if given.commit and not _extract(given.commit, sources):
-        parser.error(f"This clone has no commit '{given.commit}': check its name, or run 'git fetch --unshallow'.")
-    folder.mkdir(parents=True, exist_ok=True)
+    folder = given.inside
+    sources = folder / _SOURCES if given.commit else ROOT
     _soak(folder, sources, given.minutes, SystemRandom().randrange(1 << 30) if given.seed is None else given.seed)
     return _check(folder)
 
@@ -54,17 +58,14 @@ def _parser() -> argparse.ArgumentParser:
     add("--commit", help="run the Raylog of this commit instead of the working tree")
     add("--folder", type=Path, help="a new folder for the run's files; a temporary one by default")
     add("--judge", type=Path, metavar="FOLDER", help="only check the samples and the journal of an earlier run")
-    add("--inside", action="store_true", help=argparse.SUPPRESS)
+    add("--inside", type=Path, help=argparse.SUPPRESS)
     return parser
 
 
-def _extract(commit: str, sources: Path) -> bool:
-    archive = subprocess.run(["git", "archive", "--end-of-options", commit], cwd=ROOT, capture_output=True, check=False)
-    if archive.returncode == 0:
-        (sources / _PROVIDER).parent.mkdir(parents=True)
-        subprocess.run(["tar", "-x", "-C", sources], input=archive.stdout, check=True)
-        shutil.copy(ROOT / _PROVIDER, sources / _PROVIDER)
-    return archive.returncode == 0
+def _extract(commit: str, sources: Path) -> None:
+    extract_server(commit, sources)
+    (sources / _PROVIDER).parent.mkdir(exist_ok=True)
+    shutil.copy(ROOT / _PROVIDER, sources / _PROVIDER)
 
 
 def _soak(folder: Path, sources: Path, minutes: float, seed: int) -> None:
