@@ -13,8 +13,8 @@ from pyiceberg.table.snapshots import Operation
 from pyiceberg.utils.concurrent import ExecutorFactory
 
 from raylog.tables.bounds import drop_partial_bounds
+from raylog.tables.new_snapshot import NewSnapshot
 from raylog.tables.topic_table import BOUNDS_CHECKED, TopicTable, has_checked_bounds
-from raylog.tables.upserts.snapshots import NewSnapshot
 
 
 def repair_manifests(opened: TopicTable) -> None:

@@ -12,7 +12,7 @@ response was lost. Reopening the table reveals the outcome.
 import contextlib
 import json
 import re
-from collections.abc import Iterable, Iterator, Mapping, Set
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 from uuid import uuid4
@@ -37,6 +37,7 @@ from raylog.tables import history
 from raylog.tables.catalog import is_s3_tables
 from raylog.tables.expiry import SNAPSHOT_AGE, SNAPSHOT_AGE_MS, expire_if_overdue
 from raylog.tables.history import OFFSETS, State
+from raylog.tables.new_snapshot import NewSnapshot
 from raylog.tables.remedies import NEW_TABLE
 from raylog.tables.target import Target
 
@@ -211,12 +212,25 @@ class TopicTable:
         self._trim()
         with self.table.transaction() as change:
             yield change
-            _append(change, ())
+            self._add_empty_snapshot(change)
 
-    def append(self, files: Iterable["DataFile"], offsets: Mapping[int, int]) -> None:
+    def append(self, files: Sequence["DataFile"], offsets: Mapping[int, int]) -> None:
         """Commit data files together with the next offsets. Raises ConflictError."""
         with self.committing(offsets) as change:
-            _append(change, files)
+            if files:
+                with change._append_snapshot_producer({}) as snapshot:
+                    for file in files:
+                        snapshot.append_data_file(file)
+            else:
+                self._add_empty_snapshot(change)
+
+    def _add_empty_snapshot(self, change: "Transaction") -> None:
+        """Add a snapshot that changes no file. If the table has none, DuckDB 2 cannot read pyiceberg's."""
+        metadata, io = change.table_metadata, self.table.io
+        current = metadata.current_snapshot()
+        manifests = [] if current is None else current.manifests(io)
+        live = [one for one in manifests if one.has_added_files() or one.has_existing_files()]
+        NewSnapshot(metadata, io).add_to(change, Operation.APPEND, live, {})
 
     def resume(self, state: State) -> None:
         """Restore the properties that belong to the current snapshot after a rollback. Raises ConflictError."""
@@ -314,12 +328,6 @@ def has_checked_bounds(table: "Table") -> bool:
     """Return whether the column bounds of all current files are known to be true."""
     current = table.current_snapshot()
     return current is None or table.properties.get(BOUNDS_CHECKED) == str(current.sequence_number or 0)
-
-
-def _append(change: "Transaction", files: Iterable["DataFile"]) -> None:
-    with change._append_snapshot_producer({}) as snapshot:
-        for file in files:
-            snapshot.append_data_file(file)
 
 
 class _NoRetryCatalog:

@@ -12,7 +12,7 @@ from raylog.model.errors import RetryError
 from raylog.model.settings.topic_config import effective
 from raylog.tables.topic_tables import TopicTables
 from tests.harness.s3_servers import MotoServer
-from tests.harness.tables import OWNER, records
+from tests.harness.tables import OWNER, duckdb_with_iceberg, records
 
 pytestmark = pytest.mark.long
 
@@ -104,3 +104,21 @@ def test_the_longest_retention_keeps_every_record(catalog: Any) -> None:
     tables.add(records([b"0"]), {0: 1})
     tables.tidy(5 * HOUR_MS)
     assert values(catalog) == [b"0"]
+
+
+@pytest.mark.parametrize("written", [[], [b"expires"]], ids=["never written", "all expired"])
+def test_duckdb_reads_a_table_without_records(catalog, written):
+    def duckdb_values():
+        location = catalog.load_table(("shop", "orders")).metadata_location
+        with duckdb_with_iceberg() as duckdb:
+            return duckdb.sql("SELECT value FROM iceberg_scan(?)", params=[location]).fetchall()
+
+    if written:
+        open_tables(catalog).add(records(written), {0: 1})
+    for hour in (3, 4):
+        open_tables(catalog, retention_ms=HOUR_MS).tidy(hour * HOUR_MS)
+        assert duckdb_values() == []
+    open_tables(catalog).add(records([]), {0: 5})
+    assert duckdb_values() == []
+    open_tables(catalog).add(records([b"new"], first=5), {0: 6})
+    assert duckdb_values() == [(b"new",)]
