@@ -13,7 +13,7 @@ from typing import Any
 
 from raylog.model.admin import Move
 from raylog.model.client_quotas import CLIENT_ID, PRODUCED_BYTES, QuotaAlteration
-from raylog.model.errors import RetryError
+from raylog.model.errors import InvalidError, RetryError
 from raylog.model.ids import LeaderId
 from raylog.model.routing import RoutingTable
 from tests.sim import kafka
@@ -111,10 +111,18 @@ class Phase:
         cluster = self._cluster
         if Operation.DRAIN_NODES in cluster.shape.operations:
             for node in cluster.shape.nodes:
-                await self._call("drain_node", node, drain=False)
+                await self._cancel_drain(node)
             await asyncio.sleep(_CLEAR_S)
         while any(each.is_dead or each.role is None for each in cluster.gateways):
             await self._world.clock.sleep(0.2)
+
+    async def _cancel_drain(self, node: str) -> None:
+        """The controller rejects the name of a node until that node has power again."""
+        while True:
+            with suppress(InvalidError):
+                await self._call("drain_node", node, drain=False)
+                return
+            await asyncio.sleep(0.2)
 
     # Clients
 
