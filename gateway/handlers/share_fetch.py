@@ -198,8 +198,9 @@ class _SharedFetch:
                 for reading in others:
                     reading.offer()
                 return
-            has_records_or_error = others or before != [reading.next_offset for reading in taken]
-            if not has_records_or_error and (wait_s or not is_known):
+            has_moved = before != [reading.next_offset for reading in taken]
+            # An attempt with an unknown position does not wait. One that waits may have ended at another's release.
+            if not has_moved and (not is_known or (wait_s and not others)):
                 await self._clock.sleep(min(left_s, _PAUSE_S))
 
     def _allowed(self) -> list[ShareCursor]:

@@ -11,6 +11,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from kio.schema.errors import ErrorCode
 
 from raylog.gateway.fetch.share_sessions import ShareSessions
+from raylog.gateway.handlers import share_fetch
 from raylog.model.errors import InvalidError
 from raylog.protocol.internal.versions import Api
 from raylog.protocol.messages import request_types
@@ -216,26 +217,50 @@ def test_offsets_are_shown_and_set_by_tools(cluster, make_topic, new_group, join
 
 
 @pytest.mark.long
+def test_a_failed_start_lookup_pauses_while_another_member_reads(cluster, make_topic, new_group, join, monkeypatch):
+    lookups, log_offsets = Counter(), share_fetch.log_offsets
+
+    async def without_partition_1(context, asked):
+        lookups.update(place.partition for place in asked)
+        return await log_offsets(context, {place: at for place, at in asked.items() if place.partition != 1})
+
+    monkeypatch.setattr(share_fetch, "log_offsets", without_partition_1)
+    topic = make_topic(cluster)(2)
+    first = join(new_group(), topic)
+    second = join(first.group, topic)
+    first.partitions, second.partitions, second.topic_id = [0], [0, 1], first.topic_id
+    with ThreadPoolExecutor(1) as pool:
+        waiting = pool.submit(first.fetch, max_wait=ms(60_000))
+        until(lambda: is_waiting(cluster, first), "the first member waits")
+        until(lambda: second.fetch(max_wait=ms(0)) == [] and lookups[1], "the second member asks for its start")
+        lookups.clear()
+        assert second.fetch(max_wait=ms(300)) == []
+        produce(cluster, topic, numbered(10))
+        assert offsets(waiting.result())[0] == 0
+    assert 1 <= lookups[1] <= 5, "about one in 100 ms"
+
+
+def is_waiting(cluster, member) -> bool:
+    parts = [cluster.leader(leader_id)._parts for leader_id in cluster.leader_ids]
+    cores = [core for each in parts for core in each.coordinators.groups.cores().values()]
+    groups = [core.groups[member.group] for core in cores if member.group in core.groups]
+    return any(holder.startswith(member.member_id) for group in groups for holder in list(group.waiting))
+
+
+@pytest.mark.long
 def test_a_released_record_reaches_a_member_that_waits(cluster, make_topic, new_group, join) -> None:
     topic = make_topic(cluster)(1)
     produce(cluster, topic, numbered(3))
     first = join(new_group(), topic)
     assert offsets(acquire(first)) == [0, 1, 2]
     second = join(first.group, topic, 1)
-
-    def is_waiting() -> bool:
-        parts = [cluster.leader(leader_id)._parts for leader_id in cluster.leader_ids]
-        cores = [core for each in parts for core in each.coordinators.groups.cores().values()]
-        groups = [core.groups[first.group] for core in cores if first.group in core.groups]
-        return any(holder.startswith(second.member_id) for group in groups for holder in list(group.waiting))
-
     with ThreadPoolExecutor(1) as pool:
         waiting = pool.submit(second.fetch, max_wait=ms(60_000))
-        until(is_waiting, "the second member waits")
+        until(lambda: is_waiting(cluster, second), "the second member waits")
         assert first.codes((0, 1, 1, RELEASE)) == [ErrorCode.none]
         assert [(offset, count) for _, offset, count, _ in waiting.result()] == [(1, 2)]
         waiting = pool.submit(second.fetch, max_wait=ms(60_000))
-        until(is_waiting, "the second member waits again")
+        until(lambda: is_waiting(cluster, second), "the second member waits again")
         produce(cluster, topic, numbered(1, 3))
         assert offsets(waiting.result()) == [3]
 
