@@ -45,8 +45,7 @@ class Reader:
 
     def ask(self, table: str, wanted: str) -> tuple[Any, ...]:
         found = self._catalog.load_table((*self._namespace, table)).metadata_location
-        row = self._duckdb.sql(f"SELECT {wanted} FROM iceberg_scan('{found}')").fetchone()
-        assert row is not None
+        (row,) = self._duckdb.sql(f"SELECT {wanted} FROM iceberg_scan('{found}')").fetchall()
         return row
 
     def count(self, table: str = "orders") -> int:
