@@ -5,6 +5,7 @@ import os
 import shutil
 import sys
 import tempfile
+import tomllib
 from pathlib import Path
 from random import Random, SystemRandom
 
@@ -16,6 +17,7 @@ from tests.chaos.checks import anomalies
 from tests.ci.tree import ROOT
 from tests.harness.offline import OFFLINE
 from tests.released.sources import NoCommitError, extract_server
+from tests.soak.cluster import SETTINGS
 from tests.soak.samples import Event, read_samples
 from tests.soak.verdict import failures, findings
 
@@ -66,6 +68,15 @@ def _extract(commit: str, sources: Path) -> None:
     extract_server(commit, sources)
     (sources / _PROVIDER).parent.mkdir(exist_ok=True)
     shutil.copy(ROOT / _PROVIDER, sources / _PROVIDER)
+    settings = _without_newer_limits((ROOT / SETTINGS).read_text(), (sources / "docs/limits.md").read_text())
+    (sources / SETTINGS).write_text(settings)
+
+
+def _without_newer_limits(settings: str, limits_page: str) -> str:
+    """Drop the limits that a commit's manual does not list, because its Raylog would refuse to start."""
+    names = (name for group in tomllib.loads(settings)["limits"].values() for name in group)
+    newer = {name for name in names if f"{name}`" not in limits_page}
+    return "".join(line for line in settings.splitlines(keepends=True) if line.partition(" = ")[0] not in newer)
 
 
 def _soak(folder: Path, sources: Path, minutes: float, seed: int) -> None:

@@ -23,6 +23,7 @@ from raylog.lab.ray_cluster import _RUN_RAY, AutoscalingRay, RayNode, node_label
 HEAD, LASTING, PASSING = "head", "lasting", "passing"
 METRICS = "127.0.0.1:9404"
 """The nodes share a network, so only the head's gateway, which starts first, serves its metrics."""
+SETTINGS = Path("tests/soak/raylog.toml")
 
 _ZONES = {HEAD: "a", LASTING: "b", PASSING: "a"}
 """Raylog drains a node of the largest zone, so it never chooses the lasting one."""
@@ -67,6 +68,7 @@ class SoakCluster(AutoscalingRay):
         self._temporary = Path(os.environ["RAY_TMPDIR"], "t")
         self._instances = folder / "instances"
         self._booted: set[str] = set()
+        self._settings = sources / SETTINGS
         self.run_version(sources)
         self._env["PYTHONPATH"] += os.pathsep + str(Path(__file__).with_name("site"))
         self._env |= {**_RAY_SETTINGS, "TMPDIR": str(self._temporary), "RAY_TMPDIR": str(self._temporary)}
@@ -85,11 +87,9 @@ class SoakCluster(AutoscalingRay):
         return node
 
     def start_raylog(self) -> None:
-        config = Path(__file__).with_name("raylog.toml")
+        config = ("--config", str(self._settings))
         where = ("--store", str(self.bucket), "--listen", "127.0.0.1:9092", "--metrics", METRICS)
-        raylog(
-            "start", "--address", self.address, "--config", str(config), *where, env=self._env, timeout_s=_BOOT_S_MAX
-        )
+        raylog("start", "--address", self.address, *config, *where, env=self._env, timeout_s=_BOOT_S_MAX)
 
     def follow_autoscaler(self) -> tuple[int, int]:
         """Boot the instances that Ray has launched, and stop those that it has terminated. Return both numbers."""
