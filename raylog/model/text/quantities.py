@@ -79,15 +79,19 @@ def plain_setting(name: str, value: str) -> str:
 
     The end of the name gives the unit. Other settings, and values without a unit, are unchanged. Raises InvalidError.
     """
-    if name.endswith(".ms") and has_unit(value):
-        if (seconds := parse_duration_s(value, refusing=UNCLEAR_IF_LONG)) is None:
-            raise InvalidError(f"'{value}' is not a duration for {name}: write milliseconds, or 30min, 7d or 6months.")
-        return str(round(seconds * 1000))
-    if name.endswith(".bytes") and has_unit(value):
-        if (size_bytes := parse_size_bytes(value)) is None:
-            raise InvalidError(f"'{value}' is not a size for {name}: write bytes, or 512MiB or 1GB.")
-        return str(size_bytes)
-    return value
+    if not name.endswith((".ms", ".bytes")) or not re.search(r"\d\s*[A-Za-z]", value):
+        return value
+    if name.endswith(".ms"):
+        seconds = parse_duration_s(value, refusing=UNCLEAR_IF_LONG)
+        number = None if seconds is None else round(seconds * 1000)
+        problem = f"is not a duration for {name}: write whole milliseconds, or 30min, 7d or 6months."
+    else:
+        number = parse_size_bytes(value)
+        problem = f"is not a size for {name}: write whole bytes, or 512MiB or 1GB."
+    # A retention that is rounded to zero would expire every record.
+    if number is None or (number == 0 and re.search(r"[1-9]", value)):
+        raise InvalidError(f"'{value}' {problem}")
+    return str(number)
 
 
 def _unit_s(unit: str, refusing: Collection[str]) -> Decimal | int | None:

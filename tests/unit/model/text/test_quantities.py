@@ -44,6 +44,7 @@ def test_durations():
     [
         ("retention.ms", "7d", "604800000"),
         ("retention.ms", "1.1s", "1100"),
+        ("retention.ms", "0.0s", "0"),
         ("retention.bytes", "1GB", "1000000000"),
         *(("retention.ms", same, same) for same in ("5", "-1", "9223372036854775807", "1.5", "", "never")),
         ("raylog.wal", "7d", "7d"),
@@ -53,7 +54,13 @@ def test_only_a_setting_with_a_unit_is_converted(name, value, plain):
     assert plain_setting(name, value) == plain
 
 
-@pytest.mark.parametrize(("name", "value"), [("retention.ms", "6m"), ("retention.ms", "1GB"), ("segment.bytes", "1G")])
-def test_a_setting_with_an_unclear_unit_is_refused(name, value):
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        *(("retention.ms", value) for value in ("6m", "1GB", "1,5d", "-7d", "0.5ms")),
+        *(("retention.bytes", value) for value in ("1G", "1,000MB", "0.4B")),
+    ],
+)
+def test_a_setting_with_an_unclear_amount_is_refused(name, value):
     with pytest.raises(InvalidError, match=f"'{value}' is not a .* for {name}: write"):
         plain_setting(name, value)
