@@ -71,6 +71,7 @@ def test_consuming_starts_at_a_time_or_a_named_offset(cli, topic):
         out, err = cli(f"consume {topic} --exit {start}")
         assert (sorted(out.split()), err) == (values.split(), ""), start
     assert "use --start 2023-11-14T22:13:20.001Z" in cli(f"consume {topic} --exit --offset 1700000000001").err
+    assert "--start is in the future" in cli(f"consume {topic} --exit --start 2099-01-01").err
     assert "No record has arrived for 0.2 s" in cli(f"consume {topic} --idle 200ms").err
 
 

@@ -163,7 +163,8 @@ def consume(
         str | None,
         typer.Option(
             metavar="TIME",
-            help=f"Start at each partition's first record whose timestamp is at or after this time. {TIME_HELP}",
+            help="Start at each partition's first record whose timestamp is at or after this time, or else at its end. "
+            f"{TIME_HELP}",
         ),
     ] = None,
     partition: Annotated[
@@ -250,6 +251,8 @@ def consume(
     if start is not None and (group is not None or from_beginning or offset is not None):
         raise InvalidError("--start cannot be combined with --group, --from-beginning or --offset: choose one.")
     start_ms = None if start is None else time_of(start, "--start")
+    if start_ms is not None and start_ms > SystemClock().wall_ms():
+        note("Warning: --start is in the future, so reading probably starts at the end. Check its date and time zone.")
     if json and output_format != DEFAULT_FORMAT:
         note("--format has no effect with --json.")
     decoder = None
