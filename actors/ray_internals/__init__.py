@@ -50,6 +50,7 @@ from raylog.actors.ray_internals.node_start import (
     wait_for_slow_starts,
     without_unneeded_processes,
 )
+from raylog.actors.ray_internals.stranded_actors import restart_stranded_actors
 from raylog.actors.ray_internals.workers import (
     call_in_actor,
     pickled_class,
@@ -99,6 +100,7 @@ __all__ = [
     "rejects_credentials",
     "remote_function",
     "reserved_node_ids",
+    "restart_stranded_actors",
     "session_in_redis",
     "set_process_title",
     "setup_hook_environment",

@@ -11,6 +11,8 @@ during a suspension.
 
 The GCS never stays suspended without its guard: a shell waits for the guard's exit, and then resumes it. ``ray stop``
 and the supervisor end a suspended GCS with SIGKILL.
+
+The guard starts with every kind of head, so it also restarts the roles that the previous GCS left on dead nodes.
 """
 
 import asyncio
@@ -26,7 +28,7 @@ from typing import Final, NoReturn
 
 import psutil
 
-from raylog.actors.ray_internals import GcsReader
+from raylog.actors.ray_internals import GcsReader, restart_stranded_actors
 from raylog.actors.settings import NAMESPACE, SETTINGS_KEY
 from raylog.actors.startup.gcs_guard import GcsGuard, NoMarker, Reading, guarded_nodes
 from raylog.actors.this_node import zone_of
@@ -45,6 +47,8 @@ _REFRESH_S: Final = 5.0
 _RESPONSE_S_MAX: Final = 2.0
 """For a raylet or the GCS."""
 _BUCKET_S_MAX: Final = 4.0
+_ACTORS_S_MAX: Final = 30.0
+"""For the list of a large cluster's actors."""
 _RESTART_S: Final = 10.0
 _RESUME_AT_EOF: Final = "trap '' HUP INT TERM; kill -STOP $0; echo; read _; kill -CONT $0"
 
@@ -190,8 +194,19 @@ class _Watch:
             _log.warning("This head is cut off from the other zones, so Ray's GCS is suspended until they respond")
 
 
+def _restart_stranded_roles(gcs_address: str) -> None:
+    """Once is enough, because a running GCS strands no actor."""
+    while True:
+        with suppress(OSError):
+            for name in restart_stranded_actors(gcs_address, NAMESPACE, _ACTORS_S_MAX):
+                _log.warning("Ray still listed %s on a dead node, so its process is now reported as failed", name)
+            return
+        block(_REFRESH_S)
+
+
 def run_guard(gcs_address: str) -> NoReturn:
     """Guard the GCS that runs on this machine at ``host:port``."""
+    threading.Thread(target=_restart_stranded_roles, args=(gcs_address,), name="stranded-roles", daemon=True).start()
     while True:
         try:
             asyncio.run(_Watch(gcs_address, SystemClock()).run())

@@ -41,6 +41,7 @@ def test_a_node_returns_after_the_exit_of_one_of_rays_processes(raylog: None, na
 
 
 def test_the_head_returns_after_a_shutdown(raylog: None) -> None:
+    """The GCS often exits after it has stored the head's death, but before it has restarted the controller."""
     _returns(_HEAD, lambda: _reboot(_HEAD), "a reboot")
 
 
