@@ -78,6 +78,10 @@ class GcsReader:
         self._address, self._timeout_s = address, timeout_s
         self._client: Any = None
 
+    def cluster_id(self) -> str:
+        with self._connected() as client:
+            return str(client.cluster_id.hex())
+
     def live_nodes(self) -> list[Any]:
         """Return the GCS's record of every live node."""
         alive = private("ray.core.generated.gcs_pb2:GcsNodeInfo").ALIVE
