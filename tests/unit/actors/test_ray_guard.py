@@ -146,4 +146,5 @@ def test_rays_log_monitor_starts_beside_the_guard(tmp_path):
         option = f"--gcs-address=127.0.0.1:{silent_gcs.getsockname()[1]}"
         command = [sys.executable, "-m", "raylog.actors.startup.ray_log_monitor", script, option]
         done = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True)
-    assert done.stdout.split()[:3] == [option, "MainThread", "gcs-guard"]  # the guard may have started its own thread
+    expected = [option, "MainThread", "gcs-guard"]
+    assert done.stdout.split() in (expected, [*expected, "stranded-roles"])  # the guard's thread starts the last one

@@ -58,7 +58,7 @@ def test_only_a_setting_with_a_unit_is_converted(name, value, plain):
     ("name", "value"),
     [
         *(("retention.ms", value) for value in ("6m", "1GB", "1,5d", "-7d", "0.5ms")),
-        *(("retention.bytes", value) for value in ("1G", "1,000MB", "0.4B")),
+        *(("segment.bytes", value) for value in ("1G", "1,000MB", "0.4B")),
     ],
 )
 def test_a_setting_with_an_unclear_amount_is_refused(name, value):
