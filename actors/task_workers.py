@@ -5,11 +5,12 @@ CPUs. It spares a worker that holds an object reference, so a task leaves one be
 no lease and no object meanwhile, so Ray's autoscaler still regards its node as idle.
 
 Ray reuses a worker only for tasks of the same role, and spreads them over all such workers. A node therefore keeps no
-more workers for a role than that role can use concurrently.
+more workers for a role than that role can use concurrently, and none for a leader that has stopped.
 """
 
 import threading
 import zlib
+from collections.abc import Callable
 from contextlib import suppress
 from math import inf
 from pathlib import Path
@@ -22,6 +23,7 @@ from raylog.model.runtime import system
 
 _KEEP_S: Final = 300.0
 """How long a worker is kept after its latest task has started. By default, tables are written every minute."""
+_POLL_INTERVAL_S: Final = 10.0
 _POOL_SIZE_MAX: Final = 1024
 
 
@@ -33,31 +35,48 @@ class KeptWorker:
         self._changing = threading.Lock()
         self._file: BinaryIO | None = None
         self._reference: object = None
-        self._expiry: threading.Timer | None = None
+        self._timer: threading.Timer | None = None
         self._first_s = inf
 
-    def keep(self, folder: Path, pool: str, size: int, now_s: float, age_s_max: float = inf) -> bool:
-        """Keep this process for ``keep_s`` from now, unless its first task is older than ``age_s_max`` or ``size``
-        others of the pool are kept. Return whether it is kept."""
+    def keep(
+        self,
+        folder: Path,
+        pool: str,
+        size: int,
+        now_s: float,
+        age_s_max: float = inf,
+        has_role: Callable[[], bool] = lambda: True,
+    ) -> bool:
+        """Keep this process for ``keep_s`` from now, unless ``size`` others of the pool are kept. Return whether it is
+        kept. It is released earlier once its first task is ``age_s_max`` old, or ``has_role`` returns False."""
         with self._changing:
             self._first_s = min(self._first_s, now_s)
-            if now_s - self._first_s > age_s_max:
+            left_s = self._first_s + age_s_max - now_s
+            if left_s <= 0:
                 self._leave()
                 return False
             self._file = self._file or _join(folder / "task-workers.lock", pool, size)
             if self._file is None:
                 return False
             self._reference = self._reference or ray_internals.reference_to_nothing()
-            if self._expiry is not None:
-                self._expiry.cancel()
-            self._expiry = threading.Timer(self._keep_s, self._release)
-            self._expiry.daemon = True
-            self._expiry.start()
+            if self._timer is not None:
+                self._timer.cancel()
+            self._start_timer(min(self._keep_s, left_s), has_role)
             return True
 
-    def _release(self) -> None:
+    def _start_timer(self, left_s: float, has_role: Callable[[], bool]) -> None:
+        wait_s = min(left_s, _POLL_INTERVAL_S)
+        self._timer = threading.Timer(wait_s, self._release_if_due, (left_s - wait_s, has_role))
+        self._timer.daemon = True
+        self._timer.start()
+
+    def _release_if_due(self, left_s: float, has_role: Callable[[], bool]) -> None:
         with self._changing:
-            if threading.current_thread() is self._expiry:  # unless just extended
+            if threading.current_thread() is not self._timer:  # just extended
+                return
+            if left_s > 0 and has_role():
+                self._start_timer(left_s, has_role)
+            else:
                 self._leave()
 
     def _leave(self) -> None:
@@ -81,8 +100,12 @@ _this_worker: Final = KeptWorker(_KEEP_S)
 
 
 def keep_for_leader(setup: RoleSetup, leader_id: LeaderId) -> None:
-    """Keep the calling task's worker for the leader's next task."""
-    _keep(setup, f"leader-{leader_id}", setup.limits.compaction.jobs_max)
+    """Keep the calling task's worker for the leader's next task, while the leader listens on this node."""
+
+    def is_running() -> bool:
+        return any(setup.sockets_dir.glob(f"leader-{leader_id}.*.sock"))
+
+    _keep(setup, f"leader-{leader_id}", setup.limits.compaction.jobs_max, is_running)
 
 
 def keep_for_controller(setup: RoleSetup) -> None:
@@ -90,6 +113,6 @@ def keep_for_controller(setup: RoleSetup) -> None:
     _keep(setup, "controller", 1 + system.usable_cpus())
 
 
-def _keep(setup: RoleSetup, role: str, size: int) -> None:
+def _keep(setup: RoleSetup, role: str, size: int, has_role: Callable[[], bool] = lambda: True) -> None:
     pool, age_s_max = f"{setup.node_id}/{role}", setup.limits.controller.task_worker_s_max
-    _this_worker.keep(setup.run_dir, pool, size, setup.clock.monotonic(), age_s_max)
+    _this_worker.keep(setup.run_dir, pool, size, setup.clock.monotonic(), age_s_max, has_role)

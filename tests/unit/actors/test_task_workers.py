@@ -4,11 +4,15 @@ import subprocess
 import sys
 import threading
 import weakref
+from types import SimpleNamespace
 
 import pytest
 
-from raylog.actors import ray_internals
+from raylog.actors import ray_internals, task_workers
 from raylog.actors.task_workers import KeptWorker
+from raylog.model.limits import Limits
+from raylog.model.routing import leader_socket
+from raylog.model.runtime.clock import SystemClock
 
 _OTHER_WORKER = """
 import sys, pathlib
@@ -19,17 +23,46 @@ sys.stdin.read()
 """
 
 
-def test_the_reference_is_dropped_after_the_last_task(tmp_path, monkeypatch):
+@pytest.fixture
+def is_dropped(monkeypatch):
     class Reference:
         def __init__(self):
-            weakref.finalize(self, is_dropped.set)
+            weakref.finalize(self, event.set)
 
-    is_dropped, worker = threading.Event(), KeptWorker(0)
+    event = threading.Event()
     monkeypatch.setattr(ray_internals, "reference_to_nothing", Reference)
+    return event
+
+
+def test_the_reference_is_dropped_after_the_last_task(tmp_path, is_dropped):
+    worker = KeptWorker(0)
     for _ in range(2):
         assert worker.keep(tmp_path, "controller", 1, 0)
         assert is_dropped.wait(60)
         is_dropped.clear()
+
+
+def test_an_idle_worker_is_released_at_its_age_limit(tmp_path, is_dropped):
+    assert KeptWorker(600).keep(tmp_path, "controller", 1, 0, age_s_max=0.001)
+    assert is_dropped.wait(60)
+
+
+def test_a_worker_is_kept_until_its_leader_stops(tmp_path, is_dropped, monkeypatch):
+    def glob(pattern):
+        polls.release()
+        return tmp_path.glob(pattern)
+
+    monkeypatch.setattr(task_workers, "_POLL_INTERVAL_S", 0.001)
+    monkeypatch.setattr(task_workers, "_this_worker", KeptWorker(600))
+    polls, (own, other) = threading.Semaphore(0), (leader_socket(tmp_path, leader, 7) for leader in (1, 12))
+    own.touch()
+    other.touch()
+    folders = {"run_dir": tmp_path, "sockets_dir": SimpleNamespace(glob=glob)}
+    task_workers.keep_for_leader(SimpleNamespace(node_id="a", limits=Limits(), clock=SystemClock(), **folders), 1)
+    assert all(polls.acquire(timeout=60) for _ in range(3))
+    assert not is_dropped.is_set()
+    own.unlink()
+    assert is_dropped.wait(60)
 
 
 def test_an_old_worker_drops_its_reference_immediately(tmp_path, monkeypatch):
@@ -39,7 +72,7 @@ def test_an_old_worker_drops_its_reference_immediately(tmp_path, monkeypatch):
 
     references, worker = weakref.WeakSet(), KeptWorker(600)
     monkeypatch.setattr(ray_internals, "reference_to_nothing", Reference)
-    for now_s, is_kept in ((500, True), (4100, True), (4101, False)):
+    for now_s, is_kept in ((500, True), (4000, True), (4101, False)):
         assert worker.keep(tmp_path, "controller", 1, now_s, age_s_max=3600) == is_kept == bool(references)
 
 
