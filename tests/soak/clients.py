@@ -94,7 +94,9 @@ class SoakClient(Client):
             if self.stopping.wait(max(0.0, next_s - self.journal.now())):
                 return
 
-    def insist(self, request: Callable[[AdminClient], Mapping[Any, Future[Any]]], *, done_if: int) -> None:
+    def insist(
+        self, request: Callable[[AdminClient], Mapping[Any, Future[Any]]], *, done_if: int | None = None
+    ) -> None:
         """Repeat an admin request until it succeeds. The error ``done_if`` means that an earlier attempt has."""
         deadline_s = self.journal.now() + PATIENCE_S
         while True:
@@ -215,10 +217,11 @@ class Trimmer(SoakClient):
             if end > self._starts[partition]:
                 self._read(partition, end)
                 self._starts[partition] = end
-                with suppress(KafkaException):  # the next request deletes these records too
-                    [deletion] = self.kafka.admin.delete_records([TopicPartition(*partition, end)]).values()
-                    deletion.result()
-                    self.events.add(Event.RECORD_DELETION)
+                self._delete_records(TopicPartition(*partition, end))
+
+    def _delete_records(self, before: TopicPartition) -> None:
+        self.insist(lambda admin: admin.delete_records([before], request_timeout=_ATTEMPT_S))
+        self.events.add(Event.RECORD_DELETION)
 
     def _read(self, partition: Part, end: float) -> None:
         for message in read_to_end(self.place.bootstrap, partition, self._starts[partition]):
