@@ -4,6 +4,7 @@ import json
 import threading
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
+from itertools import pairwise
 from typing import Any
 
 import pytest
@@ -218,26 +219,29 @@ def test_offsets_are_shown_and_set_by_tools(cluster, make_topic, new_group, join
 
 @pytest.mark.long
 def test_a_failed_start_lookup_pauses_while_another_member_reads(cluster, make_topic, new_group, join, monkeypatch):
-    lookups, log_offsets = Counter(), share_fetch.log_offsets
+    failures_at_s, may_succeed, log_offsets = [], threading.Event(), share_fetch.log_offsets
 
     async def without_partition_1(context, asked):
-        lookups.update(place.partition for place in asked)
-        return await log_offsets(context, {place: at for place, at in asked.items() if place.partition != 1})
+        kept = {place: at for place, at in asked.items() if place.partition != 1 or may_succeed.is_set()}
+        if kept != asked:
+            failures_at_s.append(context.services.clock.monotonic())
+        return await log_offsets(context, kept)
 
     monkeypatch.setattr(share_fetch, "log_offsets", without_partition_1)
     topic = make_topic(cluster)(2)
     first = join(new_group(), topic)
     second = join(first.group, topic)
     first.partitions, second.partitions, second.topic_id = [0], [0, 1], first.topic_id
-    with ThreadPoolExecutor(1) as pool:
+    with ThreadPoolExecutor(2) as pool:
         waiting = pool.submit(first.fetch, max_wait=ms(60_000))
         until(lambda: is_waiting(cluster, first), "the first member waits")
-        until(lambda: second.fetch(max_wait=ms(0)) == [] and lookups[1], "the second member asks for its start")
-        lookups.clear()
-        assert second.fetch(max_wait=ms(300)) == []
+        retrying = pool.submit(second.fetch, max_wait=ms(60_000))
+        until(lambda: len(failures_at_s) >= 4, "the second member asks for its start again and again")
+        may_succeed.set()
         produce(cluster, topic, numbered(10))
         assert offsets(waiting.result())[0] == 0
-    assert 1 <= lookups[1] <= 5, "about one in 100 ms"
+        assert retrying.result()
+    assert min(after - before for before, after in pairwise(failures_at_s)) > 0.09, "each retry follows a pause"
 
 
 def is_waiting(cluster, member) -> bool:
