@@ -76,6 +76,8 @@ class Process:
         self.resumptions = 0
         self.is_draining = False
         self.parked: list[Handle] = []
+        """The callbacks that became ready during a pause or after the death. A dead process keeps them, because a
+        failed future that only they refer to would be reported as never retrieved."""
         self.main: asyncio.Task[Any] | None = None
         self.role: Any = None
         self.created_role: Any = None
@@ -102,7 +104,6 @@ class Process:
         if self.is_dead:
             return
         self.is_dead = True
-        self.parked.clear()
         for action in self.on_death:
             action()
 
@@ -115,7 +116,7 @@ class Process:
         self.resumptions += 1
         if not self.is_dead:
             self._loop.make_ready(self.parked)
-        self.parked = []
+            self.parked = []
 
 
 def this_process() -> Process | None:
@@ -252,9 +253,7 @@ class SimLoop(VirtualLoop):
                 owner = context.get(_OWNER)
                 if owner is None:
                     step(0.0)
-                elif owner.is_dead:
-                    continue
-                elif owner.is_paused:
+                elif owner.is_dead or owner.is_paused:
                     owner.parked.append(handle)
                     continue
                 else:

@@ -86,3 +86,27 @@ def test_a_delayed_put_outlives_its_sender_but_not_a_wipe(wipes):
     counts = loop.run_until_complete(crash())
     loop.end()
     assert counts == (9, 0 if wipes else 10)
+
+
+@pytest.mark.parametrize("is_paused", [False, True])
+@pytest.mark.parametrize("has_callback", [False, True])
+def test_a_killed_process_is_blamed_only_for_errors_that_it_would_not_have_read(is_paused, has_callback):
+    loop = SimLoop(Random(0), Trace())
+    gateway = Process(loop, "gateway-0.1", "node-0")
+
+    async def crash():
+        response = loop.create_future()
+        if has_callback:
+            response.add_done_callback(asyncio.Future.exception, context=gateway.context())
+        response.set_exception(RetryError("The leader did not respond."))
+        del response
+        if is_paused:
+            gateway.pause()
+            await asyncio.sleep(1.0)
+        gateway.kill()
+        await asyncio.sleep(1.0)
+        gateway.resume()
+
+    loop.run_until_complete(crash())
+    loop.end()
+    assert len(loop.errors) == (0 if has_callback else 1)
