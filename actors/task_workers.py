@@ -8,6 +8,7 @@ Ray reuses a worker only for tasks of the same role, and spreads them over all s
 more workers for a role than that role can use concurrently, and none for a leader that has stopped.
 """
 
+import socket
 import threading
 import zlib
 from collections.abc import Callable
@@ -103,9 +104,19 @@ def keep_for_leader(setup: RoleSetup, leader_id: LeaderId) -> None:
     """Keep the calling task's worker for the leader's next task, while the leader listens on this node."""
 
     def is_running() -> bool:
-        return any(setup.sockets_dir.glob(f"leader-{leader_id}.*.sock"))
+        return any(map(_has_listener, setup.sockets_dir.glob(f"leader-{leader_id}.*.sock")))
 
     _keep(setup, f"leader-{leader_id}", setup.limits.compaction.jobs_max, is_running)
+
+
+def _has_listener(path: Path) -> bool:
+    """A socket's file outlives a killed process, and before Python 3.13 also a closed server."""
+    with suppress(OSError), socket.socket(socket.AF_UNIX) as probe:
+        probe.setblocking(False)
+        with suppress(BlockingIOError):  # its backlog is full
+            probe.connect(str(path))
+        return True
+    return False
 
 
 def keep_for_controller(setup: RoleSetup) -> None:

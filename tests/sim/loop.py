@@ -1,7 +1,7 @@
 """An event loop that runs the callbacks of simulated processes in virtual time.
 
 - Time advances only when no callback is ready, by jumping to the next timer.
-- Each callback belongs to the process in whose context it was scheduled. A dead process's callbacks are dropped, and a
+- Each callback belongs to the process in whose context it was scheduled. A dead process's callbacks never run, and a
   paused one's are queued until it resumes. This imitates SIGKILL, SIGSTOP and SIGCONT.
 - Tasks and futures hash by their serial number, so that sets of them have the same order in every run.
 - Blocking work submitted to an executor runs atomically, after a virtual delay.

@@ -1,5 +1,6 @@
 """A node keeps a bounded number of idle task workers for each role, for a bounded time."""
 
+import socket
 import subprocess
 import sys
 import threading
@@ -47,22 +48,23 @@ def test_an_idle_worker_is_released_at_its_age_limit(tmp_path, is_dropped):
     assert is_dropped.wait(60)
 
 
-def test_a_worker_is_kept_until_its_leader_stops(tmp_path, is_dropped, monkeypatch):
-    def glob(pattern):
-        polls.release()
-        return tmp_path.glob(pattern)
-
+def test_a_worker_is_kept_until_its_leader_stops_listening(tmp_path_factory, is_dropped, monkeypatch):
     monkeypatch.setattr(task_workers, "_POLL_INTERVAL_S", 0.001)
     monkeypatch.setattr(task_workers, "_this_worker", KeptWorker(600))
-    polls, (own, other) = threading.Semaphore(0), (leader_socket(tmp_path, leader, 7) for leader in (1, 12))
-    own.touch()
-    other.touch()
-    folders = {"run_dir": tmp_path, "sockets_dir": SimpleNamespace(glob=glob)}
-    task_workers.keep_for_leader(SimpleNamespace(node_id="a", limits=Limits(), clock=SystemClock(), **folders), 1)
-    assert all(polls.acquire(timeout=60) for _ in range(3))
-    assert not is_dropped.is_set()
-    own.unlink()
-    assert is_dropped.wait(60)
+    folder = tmp_path_factory.mktemp("run")  # short enough for Unix sockets
+    setup = SimpleNamespace(node_id="a", limits=Limits(), clock=SystemClock(), run_dir=folder, sockets_dir=folder)
+    with socket.socket(socket.AF_UNIX) as own, socket.socket(socket.AF_UNIX) as other:
+        for leader, server in ((1, own), (12, other)):
+            server.bind(str(leader_socket(folder, leader, 7)))
+            server.listen()
+        own.settimeout(60)
+        task_workers.keep_for_leader(setup, 1)
+        for _ in range(3):
+            own.accept()[0].close()
+        assert not is_dropped.is_set()
+        own.close()
+        assert is_dropped.wait(60)
+        assert leader_socket(folder, 1, 7).exists()
 
 
 def test_an_old_worker_drops_its_reference_immediately(tmp_path, monkeypatch):
