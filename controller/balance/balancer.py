@@ -126,13 +126,12 @@ class Balancer:
         self._leader_loads.estimate_speeds()
         state = self._metadata.planned if planned else self._metadata.durable
         capacity = float(self._limits.leader_bytes_max)
-        is_live, is_suspended = self._leaders.watch.is_live, self._leaders.is_suspended
         seen = observe(
             state,
             self._context.rules,
             self._leader_loads,
-            is_live,
-            is_suspended,
+            self._leaders.watch.is_usable,
+            self._leaders.is_suspended,
             capacity=capacity,
             saturated_nodes=self._saturated_nodes(),
             asked=asked,
@@ -178,13 +177,13 @@ class Balancer:
     def _take_has_new_target(self) -> bool:
         """Return whether a leader has been added, has started or has returned to service since the last call."""
         state, known = self._metadata.durable, self._targets
-        is_live, draining = self._leaders.watch.is_live, state.draining
+        is_usable, draining = self._leaders.watch.is_usable, state.draining
         self._targets = {
             (leader_id, leader.node)
             for leader_id, leader in state.leaders.items()
             if not leader.dedicated
             and leader.node not in draining
-            and (is_live(leader_id) or not state.is_needed(leader_id))
+            and (is_usable(leader_id) or not state.is_needed(leader_id))
         }
         return not self._targets <= known
 
@@ -220,7 +219,7 @@ class Balancer:
 
     def _fingerprint(self) -> tuple[object, ...]:
         standings = tuple(
-            (leader_id, self._leaders.watch.is_live(leader_id), self._leader_loads.of(leader.endpoint) is not None)
+            (leader_id, self._leaders.watch.is_usable(leader_id), self._leader_loads.of(leader.endpoint) is not None)
             for leader_id, leader in self._metadata.durable.leaders.items()
         )
         return self._metadata.slot, standings

@@ -42,7 +42,7 @@ def observe(
     state: MetadataState,
     rules: ClusterRules,
     leader_loads: LeaderLoads,
-    is_live: Callable[[LeaderId], bool],
+    is_usable: Callable[[LeaderId], bool],
     is_suspended: Callable[[LeaderId], bool],
     *,
     capacity: float,
@@ -59,7 +59,7 @@ def observe(
     leaders = []
     for leader_id, leader in state.leaders.items():
         is_idle = not state.is_needed(leader_id) or is_suspended(leader_id)
-        can_serve = is_live(leader_id) or (is_idle and _can_start(leader, rules))
+        can_serve = is_usable(leader_id) or (is_idle and _can_start(leader, rules))
         view = LeaderView(
             leader_id=leader_id,
             node=leader.node if leader.endpoint is None else leader.endpoint.node_id,

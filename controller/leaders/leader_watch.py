@@ -3,6 +3,9 @@
 A hung leader is not killed, because the kill could not be confirmed on an unreachable node. A replacement starts beside
 it, and fences it through the bucket. If a process has started without registering, its node may be the cause, so the
 next one starts elsewhere.
+
+A leader on an unreachable node may still send heartbeats, for example if the node has only lost access to the bucket.
+It is replaced regardless, as soon as it is needed.
 """
 
 import math
@@ -42,14 +45,12 @@ class LeaderWatch(RoleWatch[LeaderId]):
         self._endpoint = endpoint
         self._other_site = other_site
         self._sites: dict[LeaderId, LeaderSite] = {}
-        self._pending_failovers: dict[LeaderId, frozenset[str]] = {}
-        """Leaders whose failover must be retried because the replacement failed to start, each with the nodes that were
-        unreachable at the time. A heartbeat timeout would not always trigger the retry: a leader that has only lost
-        access to the bucket keeps sending heartbeats."""
+        self._failed_over: dict[LeaderId, LeaderEndpoint | None] = {}
+        """Each leader's registration at its last failover. It stays current until the replacement has recovered."""
         self._called_at_s: dict[LeaderId, float] = {}
         """The boot time of each leader's last heartbeat. Unlike the watch's own times, no restart or pause moves it."""
-        self.away: frozenset[str] = frozenset()
-        """The start ids of unreachable nodes, on which no process can come up. Set by ``NodeKeeper``."""
+        self.away: Mapping[str, str] = {}
+        """The start ids of unreachable nodes by name. No process can come up on them. Set by ``NodeKeeper``."""
 
     def record_heartbeat(self, leader_id: LeaderId, partition_count: int = 0) -> None:
         """Record a heartbeat: the leader has registered or started a poll."""
@@ -62,7 +63,7 @@ class LeaderWatch(RoleWatch[LeaderId]):
 
     def forget(self, key: LeaderId) -> None:
         super().forget(key)
-        self._pending_failovers.pop(key, None)
+        self._failed_over.pop(key, None)
         self._called_at_s.pop(key, None)
 
     def mark_down(self, leader_id: LeaderId) -> None:
@@ -76,13 +77,29 @@ class LeaderWatch(RoleWatch[LeaderId]):
         now_s = self._clock.monotonic()
         self._sites |= sites
         for leader_id in sites:
+            self._failed_over[leader_id] = self._endpoint(leader_id)
             if leader_id not in self._roles:  # it registered with an earlier controller
                 self.note_heartbeat(leader_id)
             self.mark_down(leader_id)
         done = await gather(*(self._check(id_, self._roles[id_], now_s, is_doomed=True) for id_ in sites))
-        self._pending_failovers |= {
-            leader_id: self.away for leader_id, is_done in zip(sites, done, strict=True) if not is_done
-        }
+        for leader_id, is_done in zip(sites, done, strict=True):
+            if not is_done:
+                self._failed_over.pop(leader_id, None)
+
+    def is_usable(self, leader_id: LeaderId) -> bool:
+        """Return whether the leader is live on a reachable node."""
+        return self.is_live(leader_id) and not self._is_on_away_node(leader_id)
+
+    def _is_on_away_node(self, leader_id: LeaderId) -> bool:
+        endpoint = self._endpoint(leader_id)
+        return endpoint is not None and endpoint.node_id in self.away
+
+    def _needs_failover(self, leader_id: LeaderId) -> bool:
+        """Return whether the leader runs on an unreachable node, and has no replacement. Without a heartbeat, its
+        registration may be that of a process that was stopped long ago."""
+        leader = self._roles.get(leader_id)
+        is_stranded = leader is not None and leader.heartbeat_at_s > -math.inf and self._is_on_away_node(leader_id)
+        return is_stranded and self._failed_over.get(leader_id) != self._endpoint(leader_id)
 
     def is_silent(self, leader_id: LeaderId) -> bool:
         """Return whether the leader's heartbeat is missing. Unlike with ``is_live``, a pause of this controller does
@@ -100,14 +117,11 @@ class LeaderWatch(RoleWatch[LeaderId]):
         return needed
 
     async def _check_due(self, wanted: Collection[LeaderId], now_s: float) -> None:
-        owed, self._pending_failovers = self._pending_failovers, {}
-        await self.fail_over(
-            {id_: self._sites[id_] for id_, away in owed.items() if id_ in wanted and away & self.away}
-        )
+        await self.fail_over({id_: self._sites[id_] for id_ in filter(self._needs_failover, wanted)})
         await super()._check_due(wanted, now_s)
 
     async def _is_starting(self, key: LeaderId) -> bool:
-        return await self._launcher.is_starting(key, self.away)
+        return await self._launcher.is_starting(key, frozenset(self.away.values()))
 
     async def _ping(self, key: LeaderId) -> ProcessId | None:
         return None if self._leader_probe is None else await self._leader_probe.ping_leader(key)

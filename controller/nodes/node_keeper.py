@@ -44,9 +44,10 @@ class NodeKeeper:
         self._retry_s = context.limits.controller.launch_retry_s
         self.reported = tuple(nodes)
         """The nodes that were reported alive. Some of them may be unreachable."""
-        self.away = leaders.watch.away = away
+        self.away = away
         """The start ids of unreachable nodes. They are treated as gone until they respond, but their drains stay in
         effect."""
+        leaders.watch.away = self._away_by_name
         self._lost: frozenset[str] = frozenset()
         self._lacking: frozenset[tuple[str, str]] = frozenset()
         self._opened: set[str] = set()
@@ -93,7 +94,7 @@ class NodeKeeper:
     def _change(self, reported: Sequence[Node], away: frozenset[str]) -> list[LeaderId]:
         before = self._present
         self.reported, self.away = tuple(reported), away
-        self._leaders.watch.away = away
+        self._leaders.watch.away = self._away_by_name
         lost = on_gone_nodes(self._metadata.planned, before, self._present)
         for leader_id in lost:
             self._leaders.watch.mark_down(leader_id)
@@ -103,7 +104,11 @@ class NodeKeeper:
     @property
     def missing(self) -> list[str]:
         """The names of the nodes that are expected but absent or unreachable."""
-        return sorted(self._lost.union(node.name for node in self.reported if node.start_id in self.away))
+        return sorted(self._lost.union(self._away_by_name))
+
+    @property
+    def _away_by_name(self) -> dict[str, str]:
+        return {node.name: node.start_id for node in self.reported if node.start_id in self.away}
 
     @property
     def _present(self) -> tuple[Node, ...]:

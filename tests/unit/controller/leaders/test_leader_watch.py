@@ -2,6 +2,7 @@
 itself."""
 
 import asyncio
+from dataclasses import replace
 from unittest.mock import patch
 
 import pytest
@@ -22,10 +23,11 @@ def clock():
 
 
 @pytest.fixture
-async def watch(cluster, clock):
+async def watch(cluster, clock, leader_endpoint):
     needed = {1: LeaderSite(wal_class="file"), 2: LeaderSite(wal_class="object")}
-    made = LeaderWatch(cluster.launcher, lambda: needed, clock, SILENCE_S, role_logger("test"))
-    made.needed = needed
+    endpoints = {2: replace(leader_endpoint(2), node_id="b")}
+    made = LeaderWatch(cluster.launcher, lambda: needed, clock, SILENCE_S, role_logger("test"), endpoint=endpoints.get)
+    made.needed, made.endpoints = needed, endpoints
     running = asyncio.ensure_future(made.run(lambda: None))
     await asyncio.sleep(0)
     yield made
@@ -194,7 +196,7 @@ async def test_a_leader_that_does_not_come_up_gets_a_successor(cluster, clock, w
 async def test_the_controller_does_not_wait_for_a_start_on_an_unavailable_node(cluster, clock, watch):
     watch.record_heartbeat(1)
     cluster.launcher.starting[1] = "node"
-    watch.away = frozenset({"node"})
+    watch.away = {"a": "node"}
     await clock.advance(SILENCE_S + TICK_S)
     assert cluster.launcher.replaced == [(1, "file")]
 
@@ -209,16 +211,44 @@ async def test_a_lost_nodes_leader_is_replaced_even_if_only_an_earlier_controlle
 async def test_failover_is_retried_while_the_node_is_unavailable_even_if_the_leader_polls(
     cluster, clock, watch, is_back
 ):
-    watch.away = frozenset({"without the bucket"})
+    watch.away = {"b": "without the bucket"}
     with patch.object(cluster.launcher, "replace_leader", side_effect=RetryError("Ray is away.")):
         await watch.fail_over({2: watch.needed[2]})
         await clock.advance(TICK_S)
     if is_back:
-        watch.away = frozenset()
+        watch.away = {}
     for _ in range(5):
         watch.record_heartbeat(2)
         await clock.advance(TICK_S)
     assert cluster.launcher.replaced == ([] if is_back else [(2, "object")])
+
+
+async def test_an_empty_leader_on_an_unavailable_node_is_replaced_once_it_is_needed(cluster, clock, watch):
+    async def poll():
+        for _ in range(3):
+            watch.record_heartbeat(2)
+            await clock.advance(TICK_S)
+
+    site = watch.needed.pop(2)
+    watch.away = {"b": "without the bucket"}
+    await poll()
+    assert cluster.launcher.replaced == []
+    assert watch.is_live(2)
+    assert not watch.is_usable(2)
+    watch.needed[2] = site
+    await poll()
+    assert cluster.launcher.replaced == [(2, "object")]
+    watch.endpoints[2] = replace(watch.endpoints[2], node_id="c", log_epoch=2)
+    await poll()
+    assert cluster.launcher.replaced == [(2, "object")]
+    assert watch.is_usable(2)
+
+
+async def test_a_stopped_leaders_next_process_is_not_replaced_for_its_former_node(cluster, clock, watch):
+    watch.away = {"b": "without the bucket"}
+    watch.expect(2)
+    await clock.advance(SILENCE_S)
+    assert cluster.launcher.replaced == []
 
 
 @pytest.mark.long
