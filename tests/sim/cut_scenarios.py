@@ -2,12 +2,14 @@
 still reach it."""
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from kio.schema.errors import ErrorCode
 
 from raylog.lab.history.history import Batch
+from raylog.model.admin import Move
+from raylog.model.ids import LeaderId
 from tests.sim import kafka
 from tests.sim.clients import NOT_NOW
 from tests.sim.kafka import METADATA, Connection, Gone, Part, part_of
@@ -17,6 +19,8 @@ from tests.sim.shape import Shape
 
 CUT_OFF_SHAPE = Shape(gateways=3, has_nodes=True, is_wal_shared=True)
 CUT_OFF_ZONES_SHAPE = Shape(gateways=3, has_nodes=True, is_wal_shared=True, has_zones=True)
+PROBED_SHAPE = Shape(gateways=3, has_nodes=True, is_wal_shared=True, watches_roles=True)
+"""As on Ray, a silent leader is not replaced while it responds to probes."""
 _CUT_S = 20.0
 _WAIT_S_MAX = 8.0
 
@@ -120,8 +124,45 @@ async def cut_off(run: Run) -> None:
 
 async def without_bucket(run: Run) -> None:
     """Cut a node off from the bucket. Spare the controller's node, because the controller needs the bucket to act."""
-    nodes = [node for node in run.shape.nodes if run.cluster.controller is None or run.cluster.controller.node != node]
-    await _go_on(run, lambda run, node: run.cluster.bucket.cut_off(node, _CUT_S), nodes)
+    await _go_on(run, lambda run, node: run.cluster.bucket.cut_off(node, _CUT_S), _workers(run))
+
+
+async def empty_leaders_without_bucket(run: Run) -> None:
+    """Empty a node's leaders, and cut it off from the bucket. They still send heartbeats when an operator returns
+    their partitions."""
+    cluster, run.world.is_over = run.cluster, True  # the workload's new topics would go to the empty leaders
+    await asyncio.sleep(2.0)
+    state = cluster.controller.role._parts.metadata.planned
+    used = {state.topic(part.topic).partitions[part.index].leader_id for part in run.world.parts}
+    node = run.rng.choice(sorted({state.leaders[leader_id].node for leader_id in used}.intersection(_workers(run))))
+    others = {each.wal_class: each.leader_id for each in state.leaders.values() if each.node != node}
+    owners = {
+        Part(topic.name, index): partition.leader_id
+        for topic in state.topics.values()
+        for index, partition in enumerate(topic.partitions)
+        if state.leaders[partition.leader_id].node == node
+    }
+
+    async def move(targets: Mapping[Part, LeaderId], after_s: float) -> None:
+        await asyncio.sleep(after_s)
+        run.trace.event("move", ", ".join(f"{part} to {leader_id}" for part, leader_id in targets.items()))
+        moves = [Move(topic=part.topic, partition=part.index, to_leader=id_) for part, id_ in targets.items()]
+        await cluster.seat.call("move_partitions", moves)
+
+    async def return_partitions() -> None:
+        await cluster.seat.call("report_silent_bucket", node)  # as any of the node's roles does once a request fails
+        await move(owners, run.rng.uniform(3.0, 6.0))
+
+    def cut(run: Run, node: str) -> None:
+        cluster.bucket.cut_off(node, _CUT_S)
+        Process(cluster.loop, "operator", "clients").run(return_partitions())
+
+    await move({part: others[state.leaders[leader_id].wal_class] for part, leader_id in owners.items()}, 0)
+    await _go_on(run, cut, [node])
+
+
+def _workers(run: Run) -> list[str]:
+    return [node for node in run.shape.nodes if run.cluster.controller is None or run.cluster.controller.node != node]
 
 
 def _cut_from_nodes(run: Run, node: str) -> None:

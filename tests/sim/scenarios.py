@@ -16,7 +16,14 @@ from tests.sim.branch_scenarios import BRANCHED_SHAPE, FLUSHED_SHAPE, branched, 
 from tests.sim.cleaning_scenarios import cleaned_together, cleaning_shape
 from tests.sim.collector_scenarios import COLLECTED_MOVES_SHAPE, collected_moves
 from tests.sim.control import ControllerClient
-from tests.sim.cut_scenarios import CUT_OFF_SHAPE, CUT_OFF_ZONES_SHAPE, cut_off, without_bucket
+from tests.sim.cut_scenarios import (
+    CUT_OFF_SHAPE,
+    CUT_OFF_ZONES_SHAPE,
+    PROBED_SHAPE,
+    cut_off,
+    empty_leaders_without_bucket,
+    without_bucket,
+)
 from tests.sim.degraded_scenarios import DEGRADED_SCENARIOS
 from tests.sim.disk_scenarios import FULL_DISK_SHAPE, full_disk
 from tests.sim.garbage import ROLE
@@ -480,6 +487,7 @@ SCENARIOS = {
     "cut_off_zones": (CUT_OFF_ZONES_SHAPE, cut_off),
     "partner_views": (PARTNER_VIEWS_SHAPE, partner_views),
     "without_bucket": (CUT_OFF_SHAPE, without_bucket),
+    "empty_leaders_without_bucket": (PROBED_SHAPE, empty_leaders_without_bucket),
     "lost_mount": (MOUNTS_SHAPE, lost_mount),
     "lost_file_server": (MOUNTS_SHAPE, lost_file_server),
     "dead_target": (MOUNTS_SHAPE, dead_target),
