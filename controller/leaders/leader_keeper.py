@@ -70,7 +70,7 @@ class LeaderKeeper:
             silence_s_max,
             context.log,
             probe=context.ports.leader_probe,
-            endpoint=lambda leader_id: self._metadata.durable.leaders[leader_id].endpoint,
+            endpoint=lambda leader_id: self._metadata.planned.leaders[leader_id].endpoint,
             other_site=self._other_site,
         )
         """Replaces hung leaders."""
@@ -237,7 +237,7 @@ class LeaderKeeper:
             )
         else:
             self._ensured.add(leader_id)
-            self.watch.expect(leader_id, self._recovery_s(leader_id))
+            self.watch.expect_on(leader_id, site.node, self._recovery_s(leader_id))
 
     def _recovery_s(self, leader_id: LeaderId) -> float:
         if self._metadata.version < INDEX_PAGES_SINCE:

@@ -4,13 +4,13 @@ A hung leader is not killed, because the kill could not be confirmed on an unrea
 it, and fences it through the bucket. If a process has started without registering, its node may be the cause, so the
 next one starts elsewhere.
 
-A leader on an unreachable node may still send heartbeats, for example if the node has only lost access to the bucket.
-It is replaced regardless, as soon as it is needed.
+A leader on an unreachable node may still send heartbeats or respond to probes, for example if the node has only lost
+access to the bucket. It is replaced regardless, as soon as it is needed.
 """
 
 import math
 from collections.abc import Callable, Collection, Mapping
-from typing import Final
+from typing import Final, NamedTuple
 
 from raylog.controller.ports import LeaderLauncher, LeaderProbe, LeaderSite
 from raylog.model.ids import LeaderId
@@ -21,6 +21,16 @@ from raylog.model.runtime.logs import RoleLogger
 from raylog.model.runtime.tasks import gather
 
 _PATIENCE_PER_PARTITION_S: Final = 0.0005
+
+
+class _Start(NamedTuple):
+    """A process that has not registered yet."""
+
+    node: str
+    registration: LeaderEndpoint | None
+    """The leader's previous registration. Once that changes, the start is over."""
+    is_replacement: bool
+    """If not, a heartbeat shows that the leader was already running, and that nothing was started."""
 
 
 class LeaderWatch(RoleWatch[LeaderId]):
@@ -45,16 +55,23 @@ class LeaderWatch(RoleWatch[LeaderId]):
         self._endpoint = endpoint
         self._other_site = other_site
         self._sites: dict[LeaderId, LeaderSite] = {}
-        self._failed_over: dict[LeaderId, LeaderEndpoint | None] = {}
-        """Each leader's registration at its last failover. It stays current until the replacement has recovered."""
+        self._starts: dict[LeaderId, _Start] = {}
         self._called_at_s: dict[LeaderId, float] = {}
         """The boot time of each leader's last heartbeat. Unlike the watch's own times, no restart or pause moves it."""
         self.away: Mapping[str, str] = {}
         """The start ids of unreachable nodes by name. No process can come up on them. Set by ``NodeKeeper``."""
 
+    def expect_on(self, leader_id: LeaderId, node: str, recovery_s: float) -> None:
+        """Like ``expect``, for a leader that has been started on ``node`` unless it was running."""
+        if leader_id not in self._roles:
+            self._starts[leader_id] = _Start(node, self._endpoint(leader_id), is_replacement=False)
+        self.expect(leader_id, recovery_s)
+
     def record_heartbeat(self, leader_id: LeaderId, partition_count: int = 0) -> None:
         """Record a heartbeat: the leader has registered or started a poll."""
         self._called_at_s[leader_id] = self._clock.boottime()
+        if (start := self._starts.get(leader_id)) is not None and not start.is_replacement:
+            del self._starts[leader_id]
         self.note_heartbeat(leader_id, partition_count * _PATIENCE_PER_PARTITION_S)
 
     def silence_s(self, leader_id: LeaderId) -> float:
@@ -63,7 +80,7 @@ class LeaderWatch(RoleWatch[LeaderId]):
 
     def forget(self, key: LeaderId) -> None:
         super().forget(key)
-        self._failed_over.pop(key, None)
+        self._starts.pop(key, None)
         self._called_at_s.pop(key, None)
 
     def mark_down(self, leader_id: LeaderId) -> None:
@@ -76,30 +93,32 @@ class LeaderWatch(RoleWatch[LeaderId]):
         start each replacement."""
         now_s = self._clock.monotonic()
         self._sites |= sites
+        earlier = {leader_id: self._starts.get(leader_id) for leader_id in sites}
         for leader_id in sites:
-            self._failed_over[leader_id] = self._endpoint(leader_id)
+            # Its node is unknown, because Ray may already be restarting it.
+            self._starts[leader_id] = _Start("", self._endpoint(leader_id), is_replacement=True)
             if leader_id not in self._roles:  # it registered with an earlier controller
                 self.note_heartbeat(leader_id)
             self.mark_down(leader_id)
         done = await gather(*(self._check(id_, self._roles[id_], now_s, is_doomed=True) for id_ in sites))
-        for leader_id, is_done in zip(sites, done, strict=True):
-            if not is_done:
-                self._failed_over.pop(leader_id, None)
+        for (leader_id, start), is_done in zip(earlier.items(), done, strict=True):
+            if not is_done:  # the next check tries again
+                self._starts.pop(leader_id, None)
+                if start is not None:
+                    self._starts[leader_id] = start
 
     def is_usable(self, leader_id: LeaderId) -> bool:
         """Return whether the leader is live on a reachable node."""
-        return self.is_live(leader_id) and not self._is_on_away_node(leader_id)
-
-    def _is_on_away_node(self, leader_id: LeaderId) -> bool:
         endpoint = self._endpoint(leader_id)
-        return endpoint is not None and endpoint.node_id in self.away
+        return self.is_live(leader_id) and (endpoint is None or endpoint.node_id not in self.away)
 
-    def _needs_failover(self, leader_id: LeaderId) -> bool:
-        """Return whether the leader runs on an unreachable node, and has no replacement. Without a heartbeat, its
-        registration may be that of a process that was stopped long ago."""
-        leader = self._roles.get(leader_id)
-        is_stranded = leader is not None and leader.heartbeat_at_s > -math.inf and self._is_on_away_node(leader_id)
-        return is_stranded and self._failed_over.get(leader_id) != self._endpoint(leader_id)
+    def _node_of(self, leader_id: LeaderId) -> str:
+        """Return the node of the leader's newest process, or an empty string if that is unknown."""
+        start, endpoint = self._starts.get(leader_id), self._endpoint(leader_id)
+        if start is not None and start.registration == endpoint:
+            return start.node
+        # A leader that is not monitored may have been stopped long ago.
+        return endpoint.node_id if endpoint is not None and leader_id in self._roles else ""
 
     def is_silent(self, leader_id: LeaderId) -> bool:
         """Return whether the leader's heartbeat is missing. Unlike with ``is_live``, a pause of this controller does
@@ -117,7 +136,7 @@ class LeaderWatch(RoleWatch[LeaderId]):
         return needed
 
     async def _check_due(self, wanted: Collection[LeaderId], now_s: float) -> None:
-        await self.fail_over({id_: self._sites[id_] for id_ in filter(self._needs_failover, wanted)})
+        await self.fail_over({id_: self._sites[id_] for id_ in wanted if self._node_of(id_) in self.away})
         await super()._check_due(wanted, now_s)
 
     async def _is_starting(self, key: LeaderId) -> bool:
@@ -131,4 +150,6 @@ class LeaderWatch(RoleWatch[LeaderId]):
         return probe is not None and endpoint is not None and await probe.is_leader_serving(endpoint)
 
     async def _start_again(self, key: LeaderId, failed_starts: int) -> None:
-        await self._launcher.replace_leader(key, self._other_site(key, self._sites[key], failed_starts))
+        site, registration = self._other_site(key, self._sites[key], failed_starts), self._endpoint(key)
+        await self._launcher.replace_leader(key, site)
+        self._starts[key] = _Start(site.node, registration, is_replacement=True)

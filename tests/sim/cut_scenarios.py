@@ -161,6 +161,21 @@ async def empty_leaders_without_bucket(run: Run) -> None:
     await _go_on(run, cut, [node])
 
 
+async def new_leaders_without_bucket(run: Run) -> None:
+    """Start leaders for a new topic just after a node has lost the bucket. Those on that node can never register."""
+    cluster, name, count = run.cluster, "new-topic", 2 * run.shape.gateways
+    await asyncio.sleep(2.0)
+    run.trace.event("cut-off", node := run.rng.choice(_workers(run)))
+    cluster.bucket.cut_off(node, _CUT_S)
+    people = Process(cluster.loop, "admin", "clients")
+    creation = people.run(kafka.ensure_topic(run.client("admin"), name, count, {"raylog.leader": "dedicated"}))
+    await asyncio.sleep(_CUT_S - 1.0)
+    partitions = cluster.controller.role._parts.metadata.durable.topic(name).partitions
+    if waiting := [index for index, partition in enumerate(partitions) if partition.epoch_base is None]:
+        run.world.odd(f"no leader: the partitions {waiting} of {name} wait for {node}")
+    await creation
+
+
 def _workers(run: Run) -> list[str]:
     return [node for node in run.shape.nodes if run.cluster.controller is None or run.cluster.controller.node != node]
 

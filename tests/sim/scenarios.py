@@ -22,6 +22,7 @@ from tests.sim.cut_scenarios import (
     PROBED_SHAPE,
     cut_off,
     empty_leaders_without_bucket,
+    new_leaders_without_bucket,
     without_bucket,
 )
 from tests.sim.degraded_scenarios import DEGRADED_SCENARIOS
@@ -488,6 +489,7 @@ SCENARIOS = {
     "partner_views": (PARTNER_VIEWS_SHAPE, partner_views),
     "without_bucket": (CUT_OFF_SHAPE, without_bucket),
     "empty_leaders_without_bucket": (PROBED_SHAPE, empty_leaders_without_bucket),
+    "new_leaders_without_bucket": (PROBED_SHAPE, new_leaders_without_bucket),
     "lost_mount": (MOUNTS_SHAPE, lost_mount),
     "lost_file_server": (MOUNTS_SHAPE, lost_file_server),
     "dead_target": (MOUNTS_SHAPE, dead_target),

@@ -58,6 +58,7 @@ HAPPENED = {
     "cut_off_zones": {"cut-off": 3, "waited": 18},
     "without_bucket": {"cut-off": 3, "elsewhere": 3, "waited": 18},
     "empty_leaders_without_bucket": {"cut-off": 3, "move": 6, "elsewhere": 3, "waited": 18},
+    "new_leaders_without_bucket": {"cut-off": 3, "elsewhere": 6},
     "share_groups": {"shared": 100, "kill": 6},
     "streams_groups": {"tasks": 30, "kill": 6},
     "transactions": {"tx-ended": 30, "kill": 6},

@@ -246,9 +246,32 @@ async def test_an_empty_leader_on_an_unavailable_node_is_replaced_once_it_is_nee
 
 async def test_a_stopped_leaders_next_process_is_not_replaced_for_its_former_node(cluster, clock, watch):
     watch.away = {"b": "without the bucket"}
-    watch.expect(2)
+    await clock.advance(TICK_S)
+    watch.expect_on(2, "c", 0.0)
     await clock.advance(SILENCE_S)
     assert cluster.launcher.replaced == []
+
+
+async def test_a_leader_that_was_already_running_is_replaced_for_its_real_node(cluster, clock, watch):
+    watch.away = {"b": "without the bucket"}
+    watch.expect_on(2, "c", 0.0)
+    watch.record_heartbeat(2)
+    await clock.advance(TICK_S)
+    assert cluster.launcher.replaced == [(2, "object")]
+
+
+async def test_a_leader_that_has_not_registered_follows_the_node_on_which_it_was_started(cluster, clock, watch):
+    watch.expect_on(1, "b", 0.0)
+    watch.needed[1] = LeaderSite(wal_class="file", node="c")
+    watch.away = {"b": "without the bucket"}
+    with patch.object(cluster.launcher, "replace_leader", side_effect=RetryError("Ray is away.")):
+        await clock.advance(TICK_S)
+    await clock.advance(2 * TICK_S)
+    assert cluster.launcher.replaced == [(1, "file")]
+    watch.needed[1] = LeaderSite(wal_class="file", node="a")
+    watch.away = {"c": "without the bucket"}
+    await clock.advance(2 * TICK_S)
+    assert cluster.launcher.replaced == [(1, "file")] * 2
 
 
 @pytest.mark.long

@@ -74,6 +74,18 @@ async def test_leaders_of_an_unresponsive_node_get_one_successor_each(cluster, l
     assert set(probe.asked) == {"b", "c"}
 
 
+async def test_a_leader_has_left_its_former_node_before_its_registration_is_durable(cluster, leader_endpoint):
+    controller, leaders = await _with_a_leader_on_each_node(cluster, leader_endpoint, Probe())
+    parts = controller._serving()
+    registering = asyncio.ensure_future(
+        controller.register_leader(replace(leader_endpoint(leaders["b"], 2), node_id="c"))
+    )
+    await asyncio.sleep(0)
+    assert parts.metadata.durable.leaders[leaders["b"]].endpoint.node_id == "b"
+    assert parts.leader_keeper.watch._node_of(leaders["b"]) == "c"
+    await registering
+
+
 async def test_a_node_that_returns_while_its_leader_starts_elsewhere_gets_another_one(cluster, leader_endpoint):
     controller, leaders = await _with_a_leader_on_each_node(cluster, leader_endpoint, Probe())
     await controller.see_nodes([NODES[0], NODES[2]])
