@@ -7,6 +7,7 @@ import sys
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
+from datetime import UTC, datetime
 from pathlib import Path
 
 from raylog.compiled import FINDER
@@ -19,6 +20,8 @@ FILE_WAL = "file:///mnt/nfs"
 _RELAY = "/mnt/nfs/relay"
 _PROGRAMS = Path(sys.executable).parent
 _SERVICE = host.PROJECT / "deploy" / "systemd"
+_LOGS = ("tmp/raylog-*/logs", "tmp/ray/session_[0-9]*/logs", "var/log")
+"""Where Raylog, Ray and its service write their logs on a host's disk."""
 _START_S_MAX = 300
 _ZONES_INTERVAL_MS = 100
 """All hosts share this machine's processors, and so do the buckets."""
@@ -155,10 +158,19 @@ def export(name: str, **variables: str) -> None:
 
 
 def stop() -> None:
-    """End all nodes, and forget their disks."""
+    """End all nodes, and forget their disks. Their logs move to ``stopped/TIME``, where they explain a failed test."""
     network.heal()
+    kept = folder() / "stopped" / datetime.now(UTC).strftime("%H-%M-%S.%f")
     for name in (*network.NODES, *network.MORE_NODES):
         host.kill(name)
+        _move_logs(name, kept)
         shutil.rmtree(folder() / name, ignore_errors=True)
     for wal in (folder() / "nfs").iterdir():
         shutil.rmtree(wal)
+
+
+def _move_logs(name: str, target: Path) -> None:
+    for logs in [found for pattern in _LOGS for found in (folder() / name).glob(pattern)]:
+        moved = target / logs.relative_to(folder())
+        moved.parent.mkdir(parents=True, exist_ok=True)
+        logs.rename(moved)

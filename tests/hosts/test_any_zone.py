@@ -165,7 +165,7 @@ def _under_load(bucket: S3Server, wal: str, patience: float, config: str = _CONF
         for kind, wait_s in longest.items()
         if kind not in _DEFAULTS and wait_s > patience * _limit_s(label, kind) + grace_s
     ]
-    cluster.stop()  # a failure keeps the logs
+    cluster.stop()
 
 
 def _limit_s(label: str, kind: Kind) -> float:
