@@ -11,6 +11,7 @@ from typing import Any
 
 import ray
 
+from raylog.actors import ray_internals
 from raylog.actors.nice_task import begin_in_thread
 from raylog.actors.process.lasting_errors import LastingError, report_error
 from raylog.actors.process.loop_thread import EXIT_FAILED, exit_after_pause
@@ -43,6 +44,7 @@ def constructing(
     except Exception:  # neither may stop a role
         log.exception("cannot set up the log and the metrics")
     try:
+        ray_internals.lift_stack_limit_between_calls()
         yield
     except Exception as error:
         actor.startup_error = str(error) or type(error).__name__

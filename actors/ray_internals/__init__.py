@@ -53,6 +53,7 @@ from raylog.actors.ray_internals.node_start import (
 from raylog.actors.ray_internals.stranded_actors import restart_stranded_actors
 from raylog.actors.ray_internals.workers import (
     call_in_actor,
+    lift_stack_limit_between_calls,
     pickled_class,
     preload_serializers,
     prestart_worker,
@@ -86,6 +87,7 @@ __all__ = [
     "kv_delete",
     "kv_get",
     "kv_put",
+    "lift_stack_limit_between_calls",
     "local_head_address",
     "logs_folder",
     "machine_address",

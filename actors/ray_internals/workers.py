@@ -1,9 +1,11 @@
 """Calls actors, registers functions, and starts and keeps Ray's worker processes."""
 
+import ctypes
 import functools
+import sys
 import uuid
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from typing import Any, Final
 
 from raylog import __version__
@@ -15,6 +17,34 @@ _RUNTIME_ENV_S_MAX: Final = 600  # Ray's default
 def call_in_actor(actor: Any, function: Callable[..., object], *args: object) -> Any:
     """Run ``function(instance, *args)`` in the actor's process, and return Ray's reference to the result."""
     return actor.__ray_call__.remote(function, *args)
+
+
+@functools.cache
+def lift_stack_limit_between_calls() -> None:
+    """Keep this process's async actor from crashing at random on Python 3.14, with "Check failed: objects_valid".
+
+    Ray 2.60 runs each call on a stack of its own, and tells Python that stack's limit only after it has entered
+    ``disable_client_hook``. Until then, the previous call's limit applies. If that call's stack was freed and the new
+    one begins near the limit, Python sees an overflow. Each call therefore ends by moving the limit below all stacks.
+    Restoring the thread's own limit would leak memory, because Python frees no containers on a stack below its limit.
+    """
+    try:
+        set_stack = ctypes.pythonapi["PyUnstable_ThreadState_SetStackProtection"]
+    except AttributeError:  # before Python 3.14.2, Ray cannot set a limit either
+        return
+    this_thread = ctypes.pythonapi["PyThreadState_Get"]
+    this_thread.restype, set_stack.argtypes = ctypes.c_void_p, [ctypes.c_void_p, ctypes.c_void_p, ctypes.c_size_t]
+    disable_client_hook = private("ray._raylet:disable_client_hook")
+
+    @contextmanager
+    def around_call() -> Iterator[None]:
+        try:
+            with disable_client_hook():
+                yield
+        finally:
+            set_stack(this_thread(), 0, sys.maxsize)
+
+    private("ray._raylet:").disable_client_hook = around_call
 
 
 def pickled_class(remote_class: Any) -> Any:

@@ -87,6 +87,7 @@ _SECONDS = {
     "test-cluster/lost_head": 300,
     "test-cluster/new_settings": 150,
     "test-cluster/nodes": 240,
+    "test-cluster/role_calls": 75,
     "test-cluster/scaling": 390,
     "test-cluster/schema_registry": 120,
     "test-cluster/sweep": 150,
