@@ -47,6 +47,7 @@ _RELAY_CROSSING_MAX = 0.03
 _SOME_BYTES = 100 * RECORD_BYTES
 """Far more than the groups' offsets amount to."""
 _WAIT_S_MAX = 10.0
+_SETTLED_S_MAX = 120.0
 _BACK_S_MAX = 120.0
 
 
@@ -86,6 +87,7 @@ def test_records_through_the_relay_survive_the_loss_of_a_zone(bucket: S3Server, 
 @contextmanager
 def _without_a_zone(load: Load) -> Iterator[float]:
     """Cut a zone's power, and yield the time of that once the others continue. On exit, wait for its return."""
+    health.wait_until_settled(_SETTLED_S_MAX)
     lost_s = time.time()
     host.power_off(network.NODES[_LOST])
     try:
