@@ -21,6 +21,7 @@ from bench.harness.large_cluster import Size, records_of, registration, rules_of
 from bench.harness.report import number
 from bench.harness.scale_model import Central, Load, Row, controller, data_path, waiting_polls
 from bench.planner import skewed
+from raylog.actors.ray_internals import lift_stack_limit_between_calls
 from raylog.actors.settings import prepare_environment
 from raylog.controller.balance.plan import Goals
 from raylog.controller.balance.planner import plan
@@ -71,6 +72,7 @@ def call_seconds() -> float:
 
     class Callee:
         def __init__(self) -> None:
+            lift_stack_limit_between_calls()
             self._thread = LoopThread("callee")
 
         async def call(self, method: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:

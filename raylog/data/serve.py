@@ -14,6 +14,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+from raylog.actors.ray_internals import lift_stack_limit_between_calls
 from raylog.client.groups import share_positions
 from raylog.data.completion import complete, run_to_completion
 from raylog.data.login import cluster_of
@@ -99,6 +100,7 @@ def replica_class(
         _raylog_consumer: ReplicaConsumer | None = None
 
         async def __init__(self, *args: Any, **kwargs: Any) -> None:  # type: ignore[misc]
+            lift_stack_limit_between_calls()
             await complete(super().__init__(*args, **kwargs))
             handle = partial(run_to_completion, self.__call__, asyncio.get_running_loop())
             self._raylog_consumer = await asyncio.to_thread(ReplicaConsumer, topic, group, handle, queue, **login)
