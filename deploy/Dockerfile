@@ -1,5 +1,5 @@
 # Raylog's image for Docker, Kubernetes and similar platforms. Run this from the repository root:
-#   docker build -f deploy/Dockerfile -t registry.example.com/raylog:0.6.0 .
+#   docker build -f deploy/Dockerfile -t registry.example.com/raylog:0.7.0 .
 #
 # The base image is python:slim, because Raylog needs only Ray's wheel. rayproject/ray is several times larger and has
 # its own package versions. constraints.txt pins every package to the tested version.

@@ -8,7 +8,7 @@ import subprocess
 from pathlib import Path
 from typing import Final
 
-RELEASE: Final = "0.6.0"
+RELEASE: Final = "0.7.0"
 _ROOT: Final = Path(__file__).resolve().parents[1]
 _PACKAGES: Final = ("raylog", "actors", "gateway", "controller")
 
@@ -19,7 +19,7 @@ def is_checkout() -> bool:
 
 
 def installed_version() -> str:
-    """Return the version of the running code, such as ``0.6.0+1798591592.gb1ef75c4``."""
+    """Return the version of the running code, such as ``0.7.0+1798591592.gb1ef75c4``."""
     from importlib.metadata import version
 
     # A checkout's metadata is as old as its virtual environment.

@@ -16,7 +16,7 @@ from random import Random
 
 from tests.ci.tree import ROOT, first_seed
 
-RELEASES = ("e163bbd", "3734e0ec", "a3b1765c", "64f3411d", "ecb4b499", "f05950d1", "87bd816f")
+RELEASES = ("e163bbd", "3734e0ec", "a3b1765c", "64f3411d", "ecb4b499", "f05950d1", "87bd816f", "ced7c9f3")
 """The released commits, from which a cluster can be upgraded, oldest first. ``.ci/run`` reads this line."""
 SLOWDOWN = 2
 """A step takes up to this multiple of its expected duration on two 2 GHz cores."""

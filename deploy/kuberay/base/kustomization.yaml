@@ -19,4 +19,4 @@ resources:
 images:
   - name: raylog
     newName: registry.example.com/raylog
-    newTag: 0.6.0
+    newTag: 0.7.0
