@@ -9,12 +9,12 @@ access to the bucket. It is replaced regardless, as soon as it is needed.
 """
 
 import math
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from typing import Final, NamedTuple
 
 from raylog.controller.ports import LeaderLauncher, LeaderProbe, LeaderSite
 from raylog.model.ids import LeaderId
-from raylog.model.role_watch import ProcessId, RoleWatch
+from raylog.model.role_watch import ProcessId, RoleWatch, Watched
 from raylog.model.routing import LeaderEndpoint
 from raylog.model.runtime.clock import Clock
 from raylog.model.runtime.logs import RoleLogger
@@ -45,15 +45,20 @@ class LeaderWatch(RoleWatch[LeaderId]):
         probe: LeaderProbe | None = None,
         endpoint: Callable[[LeaderId], LeaderEndpoint | None] = lambda _: None,
         other_site: Callable[[LeaderId, LeaderSite, int], LeaderSite] = lambda _, site, __: site,
+        loading_s: Callable[[LeaderId], Awaitable[float]] | None = None,
     ) -> None:
         """``needed`` returns the leaders to monitor: those that should be running and whose WAL is accessible. Each
-        comes with the node and WAL for starting a replacement. ``other_site`` changes that after some failed starts."""
+        comes with the node and WAL for starting a replacement. ``other_site`` changes that after some failed starts.
+        ``loading_s`` returns the extra time for a leader that is about to be replaced without any heartbeat."""
         super().__init__("leader", clock, silence_s_max, log)
         self._launcher = launcher
         self._needed = needed
         self._leader_probe = probe
         self._endpoint = endpoint
         self._other_site = other_site
+        self._loading_s = loading_s
+        self._measured: set[LeaderId] = set()
+        """The leaders that have got their ``loading_s``."""
         self._sites: dict[LeaderId, LeaderSite] = {}
         self._starts: dict[LeaderId, _Start] = {}
         self._called_at_s: dict[LeaderId, float] = {}
@@ -82,6 +87,7 @@ class LeaderWatch(RoleWatch[LeaderId]):
         super().forget(key)
         self._starts.pop(key, None)
         self._called_at_s.pop(key, None)
+        self._measured.discard(key)
 
     def mark_down(self, leader_id: LeaderId) -> None:
         """Count a leader as unavailable until its next heartbeat, as when its node is gone."""
@@ -138,6 +144,13 @@ class LeaderWatch(RoleWatch[LeaderId]):
     async def _check_due(self, wanted: Collection[LeaderId], now_s: float) -> None:
         await self.fail_over({id_: self._sites[id_] for id_ in wanted if self._node_of(id_) in self.away})
         await super()._check_due(wanted, now_s)
+
+    async def _check(self, key: LeaderId, role: Watched, now_s: float, *, is_doomed: bool = False) -> bool:
+        is_overdue = not is_doomed and role.left_s(now_s) < 0 and key not in self._called_at_s
+        if is_overdue and key not in self._measured and self._loading_s is not None:
+            self._measured.add(key)
+            role.patience_s += await self._loading_s(key)
+        return await super()._check(key, role, now_s, is_doomed=is_doomed)
 
     async def _is_starting(self, key: LeaderId) -> bool:
         return await self._launcher.is_starting(key, frozenset(self.away.values()))

@@ -97,8 +97,7 @@ async def create_branch(
     parent's leaders are asked to flush records that the branch would otherwise lack.
 
     Raises InvalidError if the target is not empty, or if the parent has no cluster, has not retained that point in
-    time, or has not finished upgrading to a version with branches. Also raises CorruptError and RetryError. No branch
-    exists after a failure.
+    time, or predates branches. Also raises CorruptError and RetryError. No branch exists after a failure.
     """
     limits = limits or Limits()
     await _check_empty(target)
@@ -221,8 +220,7 @@ async def change_history(parent: ObjectStore, seconds: int, *, clock: Clock, rng
     """Make the bucket retain ``seconds`` of history from now on (0 for none), so that branches can start from an
     earlier point in time.
 
-    Raises InvalidError if the bucket has no cluster, or its upgrade to a version with branches is unfinished. Also
-    raises CorruptError and RetryError.
+    Raises InvalidError if the bucket has no cluster, or predates branches. Also raises CorruptError and RetryError.
     """
     await _check_parent(parent, clock, rng, LogLimits())
     await keep_history(parent, seconds, rng)
@@ -256,13 +254,13 @@ async def _check_empty(target: ObjectStore) -> None:
 
 async def _check_parent(parent: ObjectStore, clock: Clock, rng: Random, limits: LogLimits) -> Source:
     """Check that a branch can be created from ``parent``, and return a reader that has replayed its metadata log.
-    Raises InvalidError if the bucket holds no cluster, or its upgrade to a version with branches is unfinished."""
+    Raises InvalidError if the bucket holds no cluster, or predates branches."""
     source = Source(parent, clock=clock, rng=rng, limits=limits)
     await source.refresh_metadata()
     if source.metadata_version < BRANCHES_SINCE:
         raise InvalidError(
-            f"The cluster in {source.store.url} can still be rolled back to an earlier version, which would delete "
-            "objects that the branch needs: run 'raylog upgrade finish' first."
+            f"The cluster in {source.store.url} has the format of a release that would delete objects that a branch "
+            "needs: stop the cluster, and start it with this release first."
         )
     return source
 
@@ -350,5 +348,6 @@ async def _write_logs(target: ObjectStore, source: Source, metadata: list[Record
     written bucket does not count as a cluster."""
     await begin_logs(target, source)
     log = source.metadata_log
-    first = Checkpoint(slot=log.next_slot - 1, epoch=log.epoch, writer_id=NO_WRITER, state=encode_records(metadata))
+    state = encode_records(metadata, source.metadata_version)  # only the branch's own controller raises the version
+    first = Checkpoint(slot=log.next_slot - 1, epoch=log.epoch, writer_id=NO_WRITER, state=state)
     await write_checkpoint(target, METADATA_PREFIX, first)

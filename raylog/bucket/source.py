@@ -74,7 +74,7 @@ class Source:
 
     @property
     def metadata_version(self) -> int:
-        """The cluster's metadata version, which determines its enabled features like Kafka's ``metadata.version``."""
+        """The format version of the metadata log, as far as it has been read."""
         return version_of(self._newest)
 
     @property

@@ -50,8 +50,8 @@ class DeletedTopics:
         """Return the subset of ``topics`` that has been deleted. The ids must come from a leader's log that has just
         been read. Raises RetryError if the bucket is unavailable.
 
-        Return None if the metadata log is missing or damaged. Also return None while the cluster can roll back to a
-        version that still needs the objects of deleted topics. The caller must then treat no topic as deleted.
+        Return None if the metadata log is missing or damaged. Also return None if it has the version of a release
+        that still needs the objects of deleted topics. The caller must then treat no topic as deleted.
         """
         source = self._source
         async with self._reading:

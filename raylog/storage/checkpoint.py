@@ -50,7 +50,7 @@ async def checkpoint_from(store: ObjectStore, prefix: str, slot: int) -> ObjectM
     return await first_object(store, checkpoint_prefix(prefix), start_after=checkpoint_key(prefix, slot - 1))
 
 
-async def _find_newest(store: ObjectStore, prefix: str) -> ObjectMeta | None:
+async def find_newest(store: ObjectStore, prefix: str) -> ObjectMeta | None:
     """Find the newest checkpoint without listing them all.
 
     Listings only ascend, and a bucket that retains history has thousands of checkpoints per day. So unless the first
@@ -93,7 +93,7 @@ async def latest_checkpoint(store: ObjectStore, prefix: str) -> Checkpoint | Non
 async def latest_if_small(store: ObjectStore, prefix: str) -> Checkpoint | ObjectMeta | None:
     """Return the newest checkpoint if one GET can read it, and otherwise its object, for ``read_in_parts``."""
     while True:
-        if (newest := await _find_newest(store, prefix)) is None or newest.size > _PART_BYTES:
+        if (newest := await find_newest(store, prefix)) is None or newest.size > _PART_BYTES:
             return newest
         try:
             data = await store.get(newest.key)

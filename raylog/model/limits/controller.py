@@ -47,6 +47,10 @@ class ControllerLimits:
     hundred MiB in a process that has written tables for long."""
     launch_retry_s: float = 1.0
     """Backoff before the controller retries starting a leader process."""
+    upgrade_wait_s: float = 30.0
+    """How long the first start on a bucket with an older metadata version waits before it raises that version. A
+    cluster that is still running needs up to 10 s to notice the start, and then restarts its controller and reclaims
+    the bucket, in which case the new cluster shuts down."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
