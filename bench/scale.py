@@ -29,7 +29,6 @@ from raylog.controller.metadata.changes import MetadataChanges
 from raylog.controller.metadata.metadata_log import open_metadata_log
 from raylog.controller.metadata.records import encode_records
 from raylog.controller.routes import RouteMaker
-from raylog.model.features import METADATA_VERSION
 from raylog.model.ids import LeaderId, LogEpoch
 from raylog.model.limits.storage import LogLimits
 from raylog.model.runtime.clock import SystemClock
@@ -102,11 +101,11 @@ def central_costs(size: Size) -> Central:
     records = list(records_of(size))
     log = encode_records(records)
     replay_s, state = _timed(lambda: state_of(size))
-    maker = RouteMaker(rules_of(size), state, 1, METADATA_VERSION)
+    maker = RouteMaker(rules_of(size), state, 1)
     table = maker.table()
     failover, changes = registration(size, LeaderId(1), LogEpoch(2)), MetadataChanges()
     state.apply(failover, changes)
-    change_s, _ = _timed(lambda: maker.advance(2, [failover], changes, METADATA_VERSION))
+    change_s, _ = _timed(lambda: maker.advance(2, [failover], changes))
     change = maker.delta(1)
     cluster = skewed(Random(1), size.leaders, size.partitions)
     plan_s, _ = _timed(lambda: plan(cluster, Goals()))

@@ -126,7 +126,7 @@ class NodeProbe(Protocol):
 
     async def reaches_wal(self, node: str, wal_class: str, leader_id: LeaderId | None) -> bool | None:
         """Return, within a few seconds, whether the node can write to a file WAL's volume, and finds this leader's
-        folder there. None if the node cannot be queried. Needs the metadata version ``ROLE_WATCH_SINCE``."""
+        folder there. None if the node cannot be queried."""
         ...
 
 

@@ -21,7 +21,7 @@ from raylog.model.settings.topic_config import has_table
 from raylog.model.tables import Baseline
 
 _BASELINES_S_MAX: Final = 15.0
-"""How long a new table waits for its baselines. Leaders that are down or run an earlier version report none."""
+"""How long a new table waits for its baselines. Leaders that are down report none."""
 _POLL_S: Final = 0.1
 
 

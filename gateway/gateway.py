@@ -485,11 +485,9 @@ class Gateway:
         return watch
 
     def _start_heartbeats(self, watch: ControllerWatch | None) -> None:
-        place, clock, limits, routes = self._place, self._clock, self._limits.controller, self._leaders.routes
+        place, clock, limits = self._place, self._clock, self._limits.controller
         self._start_task(
-            send_heartbeats(
-                self._controller, place.node_id, place.index, routes=routes, watch=watch, clock=clock, limits=limits
-            )
+            send_heartbeats(self._controller, place.node_id, place.index, watch=watch, clock=clock, limits=limits)
         )
 
     def _require_own_ports(self, table: RoutingTable) -> None:

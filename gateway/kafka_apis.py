@@ -23,7 +23,7 @@ _TOKENS = (
     "provider."
 )
 _SHARE = "Kafka brokers use these APIs to store share group state. In Raylog, the group coordinators store that state."
-_FEATURES = "Use `raylog upgrade finish` to enable the features of a new version."
+_FEATURES = "Every feature is always at its highest level."
 _INTERNAL = "These APIs are used only between Kafka's own brokers and controllers."
 
 _TABLE: Final = (

@@ -106,7 +106,7 @@ class GatewayMetrics:
             "raylog_gateway_unordered_switches",
             "Times that a producer's first batches for a partition stopped waiting for its previous gateway, because "
             "that gateway or the controller did not respond. That happens if the producer is idempotent or has left, "
-            "during an outage of the controller, or before metadata version 15.",
+            "or during an outage of the controller.",
         )
         self.refused = counter(
             "raylog_gateway_refused_connections",

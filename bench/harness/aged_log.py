@@ -114,7 +114,7 @@ class _Rows:
 async def age(bucket: Path, topic: str, *, data_bytes: int, row_bytes: int, has_pages: bool = True) -> Aged:
     """Give one of the topic's two leaders ``data_bytes``. The topic must be empty and the cluster stopped.
 
-    Without ``has_pages``, all rows are in the checkpoint, as they are until ``raylog upgrade finish``.
+    Without ``has_pages``, all rows are in the checkpoint, as they were before metadata version 13.
     """
     clock, rng = SystemClock(), system_random()
     store = await LocalStore.open(bucket)

@@ -27,7 +27,6 @@ def promotion_report(
     *,
     is_forced: bool,
     missing_topics: Collection[str],
-    has_all_coordinators: bool,
     now_ms: int,
 ) -> PromotionReport:
     ends, positions = state.final_ends or {}, state.positions
@@ -63,7 +62,7 @@ def promotion_report(
         missing_topics=tuple(sorted(missing_topics)),
         groups=len({one.group_id for one in offsets}),
         offsets_lowered=sum(one.offset > ends[one.partition] for one in offsets),
-        has_all_coordinators=has_all_coordinators,
+        has_all_coordinators=True,
         cut=tuple(sorted(cut)),
         recent_producers=_recent(positions.producers),
     )

@@ -25,7 +25,6 @@ RESOURCE_NAMES: Final[Mapping[int, str]] = {
     LINK_RESOURCE: "link",
     admin.NODE_RESOURCE: "node",
     admin.PAST_RESOURCE: "topic",
-    admin.UPGRADE_RESOURCE: "upgrade",
 }
 _DEFINITIONS: Final[Mapping[int, Callable[[str], ConfigKey | None]]] = {
     ResourceType.TOPIC: TOPIC_CONFIGS.get,

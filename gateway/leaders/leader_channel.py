@@ -5,8 +5,7 @@
 - A request that becomes late (``gateway.presence``) before it reaches the socket is not sent.
 - A request that cannot be encoded, or that the leader cannot serve, fails alone with RequestFailedError.
 - ``budget`` counts the bytes in flight. A sender that finds it over its limit stops reading from its client.
-- After ``offer_compression``, frames without records are compressed in both directions, if the leader's version
-  supports it.
+- After ``offer_compression``, frames without records are compressed in both directions.
 """
 
 import asyncio
@@ -28,18 +27,15 @@ from raylog.model.runtime.clock import Clock
 from raylog.model.runtime.patience import PatientTimeout
 from raylog.model.runtime.tasks import discard_result
 from raylog.model.runtime.unexpected import report
-from raylog.partition.produce_order import NO_CHAIN
 from raylog.protocol.internal.connection import (
     CORRELATION_ID_MASK,
     ERROR_BIT,
     FAILURE_FRAME_BYTES,
-    FIRST_CORRELATION_ID,
     FRAME_BYTES_MAX,
     GREETING_ID,
     OFFER_BIT,
     RequestFailedError,
     decode_failure,
-    encode_chain,
     encode_ping,
 )
 from raylog.protocol.relay.connection import RelayingProtocol
@@ -158,11 +154,9 @@ class LeaderChannel(RelayingProtocol):
         """The shared memory, once the leader has opened it."""
         self._clock = clock
         self._in_flight: dict[int, _InFlight] = {}
-        self._last_correlation_id = FIRST_CORRELATION_ID - 1
+        self._last_correlation_id = 0
         self._has_chains = False
         """Whether the channel carries clients' batches."""
-        self._chain = NO_CHAIN
-        """The chain to which the leader attributes the next request."""
         self._oldest_seen: int | None = None
         self._not_yet_sent: list[Buffer] | None = []
         """Frames that wait for the connection; None once it is open."""
@@ -204,18 +198,14 @@ class LeaderChannel(RelayingProtocol):
         timeout_s: float | None = None,
         may_repeat: bool = False,
         has_records: bool = True,
-        chain: int = NO_CHAIN,
         late_check: LateCheck | None = None,
     ) -> asyncio.Future[Buffer]:
         """Send a request to the leader, and return a future of the response frame.
 
         ``encode`` takes a correlation id and returns the encoded request. ``may_repeat`` marks the request as
         idempotent, so that it can be resent if its response is lost. A request is compressed only if ``has_records`` is
-        False. ``chain`` is the number of a Produce request's chain (``raylog.partition.produce_order``).
+        False.
         """
-        if chain != self._chain:
-            self._chain = chain
-            self._send_buffers([encode_chain(chain)], has_records)
         deadline = _NEVER if timeout_s is None else self._clock.monotonic() + timeout_s
         response: asyncio.Future[Buffer] = self._loop.create_future()
         if not self._has_chains and late_check is not None and late_check(False):

@@ -9,8 +9,8 @@ Correctness needs none of this, so members may disagree about a round. A gateway
 locations, and writes them itself if the writer refuses them, exits, hangs or takes ``upload_sibling_s_max``. A batch
 may then be in two uploads, but only its own gateway sends a reference, and only to one of them.
 
-Membership lasts for one round, so no round waits for a sibling that is idle, already hung, or of an earlier release. A
-gateway also stays out while its own uploads are slow, and for ``peer_pause_s`` if its parts fail repeatedly.
+Membership lasts for one round, so no round waits for a sibling that is idle or already hung. A gateway also stays out
+while its own uploads are slow, and for ``peer_pause_s`` if its parts fail repeatedly.
 """
 
 import asyncio

@@ -22,8 +22,8 @@ class Kind(IntEnum):
     """A liveness check, which immediately gets an empty response."""
     READ = 1
     """Ranges of objects in the bucket."""
-    FEED = 3
-    """A poll of the feed of a leader in another zone. Earlier releases use 2 for a request that no longer exists."""
+    FEED = 2
+    """A poll of the feed of a leader in another zone."""
     JOIN = 16
     """This and the following kinds let a node's gateways share uploads (``gateway.uploads.messages``)."""
     LEAVE = 17

@@ -307,8 +307,6 @@ def retry_rejected(cluster: Cluster, name: Topic, json: Json = False) -> None:
     settings = {key: str(entry.value) for key, entry in settings_of(cluster, [name])[name].items()}
     if not has_table(settings):
         raise InvalidError(f"The topic '{name}' is not written to a table: set {TABLE}=iceberg first.")
-    if TABLE_RETRY not in settings:
-        raise InvalidError("This cluster cannot retry rejected records: upgrade it first.")
     # A counter would repeat an earlier request after a tool has reset the topic's settings.
     alter_settings(cluster, name, {TABLE_RETRY: str(SystemClock().wall_ms())}, [])
     if json:

@@ -42,7 +42,7 @@ def known_transactions(
 
 
 def recent_timeouts(cluster: Cluster, within_s: int) -> list[TransactionTimeout]:
-    """Return each transactional id's last timeout, if it is this recent. Earlier releases report none."""
+    """Return each transactional id's last timeout, if it is this recent."""
     found: dict[str, Any] = {}
     for broker in cluster.each_broker(cluster.metadata()):
         found |= _states(ask(broker, _LIST, 1, timed_out_within_ms=1000 * within_s))

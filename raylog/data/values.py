@@ -143,10 +143,6 @@ _LONG_NUMBER: Final = re.compile(rb"\d{19}")
 class Values:
     """Decodes record values into a dataset's columns. ``misfits`` says how to handle values that cannot be decoded."""
 
-    _compared: Registered | None = None
-    """The format, if writer schemas must be compared with the latest ones. An earlier release's driver sends none."""
-    _tombstone_column: str | None = None
-
     def __init__(
         self, form: Form, misfits: Misfits, others: Collection[str], tombstone_column: str | None = None
     ) -> None:
@@ -161,8 +157,8 @@ class Values:
             raise InvalidError(f"Invalid misfits={misfits!r}: use 'raise', 'drop' or 'column'.")
         self._misfits = misfits
         self._has_ids = isinstance(form, Registered)
-        if isinstance(form, Registered) and form.follow_renames is not False:
-            self._compared = form
+        self._compared = form if isinstance(form, Registered) and form.follow_renames is not False else None
+        """The format, if writer schemas must be compared with the latest ones."""
         self._decode, fields = _decoder(form)
         if self._decode is not None and misfits == "column":
             fields.append(pa.field(_MISFIT, pa.binary()))
@@ -176,10 +172,6 @@ class Values:
         self._tombstone_column = tombstone_column
         self.fields: Final = tuple(fields)
         """The columns that replace ``value``."""
-
-    def __getstate__(self) -> dict[str, Any]:
-        """Leave out the comparing decoder, because a worker may run a version that has none."""
-        return {name: value for name, value in vars(self).items() if name != "_comparing"}
 
     @cached_property
     def _comparing(self) -> RegisteredDecoder | None:
@@ -242,9 +234,9 @@ def _decoder(form: Form) -> tuple[Decode | None, list[pa.Field]]:
             raise InvalidError(f"Arrow cannot read JSON with this schema: {error}.") from error
         return partial(_decoded, convert), list(form)
     if isinstance(form, Registered):
-        if form.follow_renames:  # a worker of an earlier release fails on this class, and cannot ignore the argument
+        if form.follow_renames:
             return RegisteredDecoder(form), list(form.fields)
-        decode = partial(registered_struct_of, known=form.fields, schema_of=form.registry.schema_of, may_grow=False)
+        decode = partial(registered_struct_of, known=form.fields, schema_of=form.registry.schema_of)
         return decode, list(form.fields)
     form = form.removeprefix(BYTE_ORDER_MARK) if isinstance(form, str) else form
     if callable(form):
@@ -253,9 +245,7 @@ def _decoder(form: Form) -> tuple[Decode | None, list[pa.Field]]:
         )
     if isinstance(form, Mapping) or (isinstance(form, str) and form.lstrip().startswith(("{", "//", "/*"))):
         schema = AvroSchema(form)
-        return partial(typed_struct_of, known=schema.fields, schema_of=schema.of_all, may_grow=False), list(
-            schema.fields
-        )
+        return partial(typed_struct_of, known=schema.fields, schema_of=schema.of_all), list(schema.fields)
     if form == "json":
         from ray.data.extensions import ArrowPythonObjectType
 

@@ -112,12 +112,10 @@ class OutputFormat:
             from raylog.data.avro_rows import AvroFormat
 
             self._avro[topic] = AvroFormat.of(topic, self._schema_registry, self._cluster)
-        options = {
+        return {
             "value_format": self._avro.get(topic, self._value_format),
             "tombstone_column": self._tombstone_column,
         }
-        # A worker may run an earlier release, which fails on arguments that it does not know.
-        return {name: value for name, value in options.items() if value is not None}
 
 
 def staged(ds: Dataset, key: str | None, format_options: Mapping[str, Any] | None = None) -> Dataset:
@@ -135,7 +133,7 @@ def staged(ds: Dataset, key: str | None, format_options: Mapping[str, Any] | Non
             f"key= takes the name of a column, not a {type(key).__name__} object: add the keys as a column."
         )
 
-    def serialise(rows: pa.Table) -> pa.Table:  # local, so that Ray also sends it to workers of earlier releases
+    def serialise(rows: pa.Table) -> pa.Table:
         table = records_of(rows, key, **(format_options or {}))
         metadata = [pickle.dumps(table.schema.metadata or {}), *[None] * (len(table) - 1)][: len(table)]
         return table.replace_schema_metadata().append_column(_METADATA_COLUMN, pa.array(metadata, pa.binary()))

@@ -7,8 +7,7 @@ It records:
   once the controller has confirmed it, or this leader has adopted the partition again.
 - The position up to which the WAL is known to be flushed. Recovery ignores adoptions in the WAL up to that position, so
   that it does not bring back a partition that has since been released.
-- The lowest slot of this log that handed-over partitions reference. It is stored for earlier versions of Raylog, whose
-  leaders delete their own slots and must stop before this one.
+- The lowest slot of this log that handed-over partitions reference. It is part of the checkpoint format.
 """
 
 from collections.abc import Collection

@@ -1,9 +1,8 @@
 """The vocabulary that all of Raylog shares. It imports nothing from the other packages.
 
 The modules in this folder define the values that roles and clusters exchange: ids, errors, the routing table, admin
-requests, ACLs, credentials, quotas, load reports, zones, limits and the cluster's configuration. Ray pickles these
-values by module and class name, and the other role may run the previous release, so **they must not be moved or
-renamed** (``sent``). Everything else belongs in a subpackage:
+requests, ACLs, credentials, quotas, load reports, zones, limits and the cluster's configuration. Everything else
+belongs in a subpackage:
 
 - ``settings`` defines and validates the settings of brokers, topics, groups and listeners, and reads their files.
 - ``runtime`` wraps the process's environment: time, tasks, logs, metrics and the operating system.

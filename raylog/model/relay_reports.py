@@ -13,7 +13,7 @@ PROBE_BYTES: Final = 64 << 10
 
 class RelayProblem(StrEnum):
     OFF = "off"
-    """The gateway was started without the setting, or runs an earlier version."""
+    """The gateway was started without the setting."""
     MISSING = "missing"
     """The folder does not exist, or a read did not find the written bytes."""
     SILENT = "silent"

@@ -106,7 +106,7 @@ class PromotionReport:
     offsets_lowered: int
     """The number of replicated group offsets that were beyond the standby's end offset."""
     has_all_coordinators: bool
-    """False: some coordinators did not confirm the offsets, during an unfinished upgrade."""
+    """False only in the stored reports of releases before 0.7.0: some coordinators did not confirm the offsets."""
     cut: tuple[CutTransaction, ...]
     recent_producers: tuple[TransactionalProducer, ...]
     """Producers that were active shortly before the last transaction that was seen, latest first."""

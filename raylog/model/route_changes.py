@@ -77,10 +77,7 @@ def apply_update(old: RoutingTable, update: RoutingTable | RouteDelta) -> tuple[
 
 def _reusing(old: RoutingTable, new: RoutingTable) -> RoutingTable:
     """Return ``new`` with the objects of ``old`` wherever they are equal, so that caches survive a full table."""
-    # Equal leader endpoints may still differ in their metadata versions.
-    same = {
-        name: getattr(old, name) for name in SECTIONS if name != "leaders" and getattr(old, name) == getattr(new, name)
-    }
+    same = {name: getattr(old, name) for name in SECTIONS if getattr(old, name) == getattr(new, name)}
     topics = new.topics.copy()
     for name, topic in old.topics.items():
         if (current := topics.get(name)) is not topic and current == topic:

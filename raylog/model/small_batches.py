@@ -4,7 +4,7 @@ A fleet's producers are each negligible, and may share a client id or all have t
 the prominent client ids, and groups the others by topic. Each gateway applies it to its connections, and the doctor to
 the gateways' summaries.
 
-A summary is a further field in the entries of a gateway's report on producers. Earlier releases pass it on unchanged.
+A summary is a further field in the entries of a gateway's report on producers.
 """
 
 from collections import defaultdict
@@ -79,15 +79,9 @@ def producer_report(producers: Sequence[Producer], summary: Sequence[SmallBatche
 
 
 def reported_small_batches(reports: Iterable[Mapping[str, Any]]) -> list[SmallBatches]:
-    """Return the summaries in the gateways' reports. A gateway of an earlier release sends none, so only the producers
-    that it lists count."""
-    found = []
-    for entry in reports:
-        if _FIELD in entry:
-            found += [SmallBatches._make(values[name] for name in SmallBatches._fields) for values in entry[_FIELD]]
-        elif (one := Producer.of(entry)).bytes_per_s and 0 < one.batch_bytes < SMALL_BYTES:
-            batches_hz = one.bytes_per_s / one.batch_bytes
-            found.append(
-                SmallBatches(one.client_id, one.software, one.topic, batches_hz, one.bytes_per_s, one.connections)
-            )
-    return found
+    """Return the summaries in the gateways' reports."""
+    return [SmallBatches(**values) for entry in reports for values in entry[_FIELD]]
+
+
+def reported_producers(reports: Iterable[Mapping[str, Any]]) -> list[Producer]:
+    return [Producer(**{name: value for name, value in entry.items() if name != _FIELD}) for entry in reports]

@@ -46,8 +46,8 @@ class Primary:
     defers_offsets: bool = False
     """Whether coordinators import no group offsets in ``GROUPS``, when the primary may still commit newer ones."""
     activates_offsets: bool = False
-    """Whether the promotion has reached the point where coordinators activate the replicated group offsets. It is a
-    flag within ``ENDING`` because earlier versions reject unknown stages."""
+    """Whether the promotion has reached the point where coordinators activate the replicated group offsets. It is
+    stored as a flag within ``ENDING``."""
 
     @classmethod
     def of(cls, link: Link) -> "Primary":

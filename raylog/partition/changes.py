@@ -28,7 +28,7 @@ def changes_since(state: FlushedState, handed_log_start_offset: int, handed_end_
     if (state.log_start_offset, state.end_offset) == (handed_log_start_offset, handed_end_offset):
         return None
     transactions = state.transactions.snapshot()
-    # Earlier releases expect the whole list. None of them can be running if rows are sealed.
+    # The whole list is the older format, and suffices until rows are sealed.
     name, since = (_NEW_ABORTED, handed_end_offset) if state.index.sealed else (_ALL_ABORTED, 0)
     return {
         "log_start_offset": state.log_start_offset,

@@ -5,10 +5,9 @@ leaders' internal listeners, in the ``records`` field of a Produce request: ``[m
 u64]``, big-endian, followed by the 61-byte batch header. Clients cannot send one, because gateways accept only batches
 with base offset 0.
 
-Version 2 adds ``[flags u8]`` before the batch header. It is used if any flag is set. Flags are set only once the
-cluster has reached the metadata version ``ZONE_PATHS_SINCE``.
+Version 2 adds ``[flags u8]`` before the batch header. It is used if any flag is set.
 
-Version 3 adds ``[age u16]`` after the flags. From ``PARTNERS_SINCE`` on, it marks a gateway's last reference of a round
+Version 3 adds ``[age u16]`` after the flags. It marks a gateway's last reference of a round
 (``raylog.storage.pacing.upload_rounds``).
 """
 
@@ -16,7 +15,7 @@ import struct
 from dataclasses import dataclass
 from typing import Final
 
-from raylog.model.errors import CorruptError, NewerFormatError
+from raylog.model.errors import CorruptError
 from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.batches.batch import HEADER_BYTES, BatchHeader, read_bare_header
 
@@ -96,10 +95,7 @@ def decode_reference(data: Buffer) -> Reference:
     if magic != _MAGIC:
         raise CorruptError(f"A reference has the wrong magic number {magic!r}.")
     if not _VERSION_WITHOUT_FLAGS <= version <= VERSION:
-        raise NewerFormatError(
-            f"A gateway sent a reference of version {version}, but this Raylog reads 1 to {VERSION}: use a newer "
-            "Raylog."
-        )
+        raise CorruptError(f"A reference has the unknown version {version}.")
     has_flags = version != _VERSION_WITHOUT_FLAGS
     header_at = _HEAD.size + (_FLAGS_AND_AGE.size if version == VERSION else int(has_flags))
     if len(data) != header_at + HEADER_BYTES:

@@ -1,7 +1,6 @@
 """Decodes record values with schema ids into a dataset's columns. A topic may mix Avro, Protobuf and JSON Schema."""
 
 from collections.abc import Callable
-from typing import Literal
 
 import pyarrow as pa
 
@@ -17,7 +16,6 @@ def registered_struct_of(
     known: pa.StructType,
     schema_of: SchemaOf,
     *,
-    may_grow: Literal[False] = False,
     complete: Callable[[WriterSchema, pa.Array], pa.Array] = lambda _, decoded: decoded,
 ) -> tuple[pa.StructArray, dict[int, str]]:
     """Like ``typed_struct_of``, but also for values that carry the id of a JSON Schema.

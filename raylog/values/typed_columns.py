@@ -6,7 +6,7 @@ its schema in a registry.
 
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
-from typing import Any, Literal
+from typing import Any
 
 import numpy as np
 import pyarrow as pa
@@ -17,13 +17,12 @@ from raylog.values.writer_groups import Decoded, Encoded, by_writer, decoded_in_
 
 
 def typed_struct_of(
-    values: pa.Array, known: pa.StructType, schema_of: SchemaOf, *, may_grow: Literal[False] = False
+    values: pa.Array, known: pa.StructType, schema_of: SchemaOf
 ) -> tuple[pa.StructArray, dict[int, str]]:
     """Decode Avro or Protobuf values into the columns ``known``, each with the writer schema that ``schema_of`` returns
     for it. Other fields are ignored.
 
-    Return a struct array with null for each failure, and the failure reasons by row index. A driver pickles this call
-    with ``may_grow`` for its workers, which need it if they run Raylog 0.3.
+    Return a struct array with null for each failure, and the failure reasons by row index.
     """
     groups, misfits = by_writer(values, schema_of)
     return in_rows(list(typed_parts(groups, known, misfits)), known, len(values)), misfits

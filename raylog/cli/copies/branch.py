@@ -52,7 +52,6 @@ def create(
             "(autoscaling). Repeatable. By default, all four are turned off in the branch.",
         ),
     ] = None,
-    keep: Annotated[list[str] | None, typer.Option(hidden=True, help="An alias of --continue.")] = None,
     at: Annotated[
         str | None,
         typer.Option(
@@ -81,9 +80,7 @@ def create(
     if target.startswith("memory:"):
         raise InvalidError("A branch in memory would be lost when this command exits: specify a folder or a bucket.")
     at_ms = None if at is None else whole_second_of(at, "--at")
-    created = asyncio.run(
-        _create(parent, target, [*(continued or []), *(keep or [])], at_ms, waits_for_wals=not at_once)
-    )
+    created = asyncio.run(_create(parent, target, continued or [], at_ms, waits_for_wals=not at_once))
     note(
         f"Created branch {target} of {parent} as of {time_text(created.moment_ms)}: {count(created.topics, 'topic')}. "
         f"It shares {count(created.objects, 'object')} with its parent."

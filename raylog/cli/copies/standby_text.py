@@ -17,8 +17,6 @@ def replication_lines(link: Mapping[str, Any]) -> Iterator[str]:
     """
     if link["fault"]:
         yield f"Cannot replicate from the primary: {link['fault']}"
-    if "source_seen_s_ago" not in link:  # the controller runs an earlier version
-        return
     seen_s, offsets_s = link["source_seen_s_ago"], link["offsets_age_s"]
     yield "The primary has not been seen yet." if seen_s is None else f"The primary was last seen {age(seen_s)} ago."
     if offsets_s is None:
@@ -65,7 +63,7 @@ def _replicated(report: PromotionReport) -> Iterator[str]:
             "end."
         )
     if not report.has_all_coordinators:
-        yield "  Not all coordinators confirmed them, as an upgrade is unfinished: check with 'raylog groups describe'."
+        yield "  Not all coordinators confirmed them: check with 'raylog groups describe'."
     if report.settings_ms is None:
         yield "Users, ACLs, quotas and settings: none had been replicated."
     else:

@@ -95,8 +95,8 @@ def first_sample(urls: Sequence[str] | None, brokers: Sequence[Broker]) -> list[
     """Take the first of the doctor's two metrics samples. Return a sample or an error message for each node.
 
     If ``urls`` is None, scrape the default port on each broker's host. Another cluster may be using that port, so a
-    node is rejected if its metrics name a broker outside ``brokers``. Nodes of older versions name no broker, and are
-    accepted only with an explicit URL.
+    node is rejected if its metrics name a broker outside ``brokers``. A node whose gateways have not started names no
+    broker, and is accepted only with an explicit URL.
     """
     known = {broker.address for broker in brokers}
     if urls is None:
@@ -104,7 +104,7 @@ def first_sample(urls: Sequence[str] | None, brokers: Sequence[Broker]) -> list[
     else:
         found = [_sample_node(url) for url in urls if url]
         known.add("")
-    foreign = "{} belongs to another cluster or an older node: specify this cluster's metrics URLs with --metrics."
+    foreign = "{} belongs to another cluster or a starting node: specify this cluster's metrics URLs with --metrics."
     return [
         sampled if isinstance(sampled, str) or sampled.broker in known else foreign.format(sampled.url)
         for sampled in found
@@ -374,11 +374,11 @@ def _still_leaderless(cluster: Cluster, left: set[Partition], began: float) -> s
 
 
 def _down(balance: Mapping[str, Any]) -> dict[int, int]:
-    """Return each silent leader's partition count. Before 0.4.0, a cluster reports only the standing, in which a leader
-    seems available for some seconds after each attempt to restart it."""
-    rows = [row for row in balance["leaders"] if row["partitions"]]
-    down = balance.get("down_leaders", [row["leader"] for row in rows if row["standing"] == "away"])
-    return {row["leader"]: row["partitions"] for row in rows if row["leader"] in down}
+    """Return each silent leader's partition count."""
+    down = balance["down_leaders"]
+    return {
+        row["leader"]: row["partitions"] for row in balance["leaders"] if row["partitions"] and row["leader"] in down
+    }
 
 
 def _still_down(cluster: Cluster, left: dict[int, int], began: float) -> dict[int, int]:

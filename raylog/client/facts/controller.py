@@ -23,8 +23,8 @@ _PAUSE_S: Final = 0.5
 
 
 def gcs_state(cluster: Cluster) -> bool | None:
-    """Return whether the GCS responds to the bootstrap server, or None if that cannot be known, as on Apache Kafka or
-    an earlier version. One slow response does not count."""
+    """Return whether the GCS responds to the bootstrap server, or None if that cannot be known, as on Apache Kafka.
+    One slow response does not count."""
     patient = replace(cluster, timeout_s=_PROBE_S_MAX)
     try:
         responds = gcs_responds(patient)
@@ -34,8 +34,7 @@ def gcs_state(cluster: Cluster) -> bool | None:
 
 
 def lacks_standby_controller(balance: Mapping[str, Any]) -> bool:
-    """Return whether the controller's report shows that a standby controller is due, but is neither ready nor active.
-    An earlier version reports nothing about it."""
+    """Return whether the report shows that a standby controller is due, but is neither ready nor active."""
     standby = balance.get("standby_controller")
     return balance.get("standby_controller_missing") == "" and (not standby or standby["state"] == "starting")
 

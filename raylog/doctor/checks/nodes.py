@@ -290,6 +290,5 @@ def versions_that_differ(cluster: ClusterFacts) -> Iterator[Finding]:
             evidence="; ".join(
                 f"{version} on {', '.join(sorted(nodes))}" for version, nodes in sorted(versions.items())
             ),
-            advice="Drain each node that runs the old version, and restart it with the new one. Then run 'raylog "
-            "upgrade finish'.",
+            advice="Drain each node that runs the wrong build, and restart it with the same one as the head.",
         )

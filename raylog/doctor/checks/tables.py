@@ -45,8 +45,6 @@ def tables_that_fall_behind(cluster: ClusterFacts) -> Iterator[Finding]:
         advice, command = "A new table first has to read its topic's history. If the backlog does not shrink, ", ""
         if cluster.is_head_lost:
             advice = "Tables are written by Ray tasks, so this one catches up when Ray's head is back."
-        elif "rejected_records" not in table:
-            advice += "upgrade the cluster: its version writes each table on a single core."
         elif table["delay_s"] < _USUAL_DELAY_S:
             advice += "add CPUs or nodes for the table's Ray tasks, or commit less often:"
             setting = f"raylog.table.delay.ms={1000 * _USUAL_DELAY_S}"

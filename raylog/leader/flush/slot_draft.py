@@ -147,7 +147,7 @@ class PartitionRuns:
             or run.leader_epoch != batch.leader_epoch
             or run.upload != upload
             or (upload and not run.continues_with(batch))
-            # Records start a new run after a long gap, so that earlier releases can serve them.
+            # Records start a new run after a long gap, so that their read plans have the short layout.
             or (batch.last_offset - run.first_offset > SHORT_DELTA_MAX and batch.record_count)
         ):
             position = batch.position if upload else self.size_bytes

@@ -157,7 +157,7 @@ class Adoptions:
         try:
             return config_of(configs, self._broker_configs or {})
         except InvalidError as error:
-            # The controller validated the settings, but a newer controller may accept values unknown to this leader.
+            # The controller validated the settings, but perhaps by the rules of another release.
             if topic_name not in self._invalid_topics:  # log once per topic, not once per partition
                 self._invalid_topics.add(topic_name)
                 self._logger.error(

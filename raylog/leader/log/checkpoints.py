@@ -35,10 +35,7 @@ STATE_ROWS_PER_REPLAYED = 15
 
 _STATE_ROWS_MAX = MAX_META_BYTES * 7 // 8 // ROW_BYTES
 """The format's limit, with a margin for the state other than index rows."""
-_TOO_LARGE = (
-    "the index is too large for a checkpoint, so recovery gets slower and no slot is deleted: run 'raylog upgrade "
-    "finish' to move it to index pages"
-)
+_TOO_LARGE = "the index is too large for a checkpoint, so recovery gets slower and no slot is deleted"
 _REUSED_BYTES_MAX = 16 * 1024
 """A partition's encoding is kept up to this size, so that a large index is not in memory twice."""
 _COPIES_MAX = 256

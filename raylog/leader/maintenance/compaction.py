@@ -80,12 +80,6 @@ class Compaction:
         self._nothing_due_at = -1
         """The checkpoint slot at which planning last found no work. Only a newer checkpoint can produce more."""
 
-    def allow_pages(self) -> None:
-        """Start sealing index rows, because the cluster's metadata version allows it. Idempotent."""
-        if not self._sealer.is_enabled:
-            self._sealer.is_enabled, self._nothing_due_at = True, -1
-            self._planner.revisit_all()
-
     async def run(self) -> None:
         """Periodically run all object compaction jobs that are due, until cancelled. Raises FencedError if this leader
         has been replaced."""

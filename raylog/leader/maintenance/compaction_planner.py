@@ -74,9 +74,6 @@ class CompactionPlanner:
         """The partitions that the backlog has yet to forget. Only the planning thread changes the backlog."""
         self._work = partitions.work_list(lambda hosted: self._gone.add(hosted.partition))
 
-    def revisit_all(self) -> None:
-        self._work.add_all(dict.fromkeys(self._partitions))
-
     async def plan(self, covered_slot: int, budget: MergeBudget, avoid: Collection[ObjectId]) -> _Planned:
         """Return the object compaction jobs that are due, and the index rows to seal. ``covered_slot`` is the slot of
         the leader's latest checkpoint. The caller must hold the turn."""
@@ -150,7 +147,7 @@ class CompactionPlanner:
             self._scan(this, self._new_backlog(), {partition: copies[partition] for partition in partitions}, ())
 
         self._backlog = self._new_backlog()
-        self.revisit_all()
+        self._work.add_all(dict.fromkeys(self._partitions))
         failing = await asyncio.get_running_loop().run_in_executor(None, lambda: culprits(attempt, list(copies)))
         for partition, cause in failing:
             self._stopped.stop(Work.COMPACTION, partition, cause)

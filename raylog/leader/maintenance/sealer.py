@@ -90,13 +90,11 @@ class Sealer:
         self._checkpoints = checkpoints
         self._pages = pages
         self._stopped = stopped
-        self.is_enabled = False
-        """False until the cluster's metadata version allows index pages."""
 
     def may_seal(self, hosted: HostedPartition) -> bool:
         """Return whether the partition's rows may be sealed. The index of a compacted topic follows its live data."""
         is_compacted = hosted.core.config.compacted or hosted.topic_name in COORDINATED_TOPICS
-        return self.is_enabled and not is_compacted and self._may_change(hosted.partition)
+        return not is_compacted and self._may_change(hosted.partition)
 
     async def seal(self, settled: Sequence[Settled]) -> None:
         """Move these rows to pages. Raises FencedError if this leader has been replaced."""

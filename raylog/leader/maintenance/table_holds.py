@@ -1,7 +1,7 @@
 """Tells retention and log compaction how far each partition's Iceberg table has come, and reports the held bytes.
 
 **A partition's table offset is never stored.** It is 0 until the controller sends another, so a new leader, a new
-partition and a newly enabled table hold all records. So does a leader whose controller runs an earlier version.
+partition and a newly enabled table hold all records.
 """
 
 import asyncio

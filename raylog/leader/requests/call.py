@@ -36,11 +36,9 @@ class Responder(Protocol):
 class Call:
     """One request in progress. ``head`` is its header, and ``request`` the result of ``read_leader_request``."""
 
-    __slots__ = ("chain", "connection", "head", "number", "request", "size_bytes")
+    __slots__ = ("connection", "head", "number", "request", "size_bytes")
 
-    def __init__(
-        self, connection: Responder, head: RequestHead, request: Any, size_bytes: int, number: int, chain: int
-    ) -> None:
+    def __init__(self, connection: Responder, head: RequestHead, request: Any, size_bytes: int, number: int) -> None:
         self.connection = connection
         self.head = head
         self.request = request
@@ -48,8 +46,6 @@ class Call:
         """The size of the request's frame."""
         self.number = number
         """The request's position among those of its connection."""
-        self.chain = chain
-        """For Produce, the number of the request's chain (``raylog.partition.produce_order``)."""
 
     def respond(self, response: Payload | FetchResults | Updates | bytes) -> None:
         """Send a response object or an encoded frame. Handlers use this when they do not return the response."""

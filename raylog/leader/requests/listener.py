@@ -28,20 +28,17 @@ from raylog.model.errors import FencedError, InvalidError
 from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.logs import fields
 from raylog.model.runtime.tasks import gather
-from raylog.partition.produce_order import NO_CHAIN, AppendOrder
+from raylog.partition.produce_order import AppendOrder
 from raylog.protocol.fetch_codec import FetchResults, fetch_codec
 from raylog.protocol.gather import Part
 from raylog.protocol.internal.connection import (
-    CHAIN_FRAME_BYTES,
     ERROR_BIT,
-    FIRST_CORRELATION_ID,
     FRAME_BYTES_MAX,
     GREETING,
     OFFER_BIT,
     PLAN_BIT,
     Origin,
     RequestFailedError,
-    decode_chain,
     decode_origin,
     encode_failure,
     has_error,
@@ -82,11 +79,8 @@ class LeaderConnection(RelayingProtocol):
         limits = listener.environment.limits
         self._request_bytes_max = limits.leader.frame_bytes_max
         self._response_bytes_max = min(limits.gateway.leader_frame_bytes_max, FRAME_BYTES_MAX)
-        self._accepts_failures: bool | None = None
-        """Whether the peer understands failure frames. None until its first request."""
         self._holds = 0
         self._requests = 0
-        self._chain = NO_CHAIN
         self._origin: Origin | None = None
         self._is_replaced = False
         """Whether the gateway has given up on this connection, and opened another."""
@@ -137,9 +131,6 @@ class LeaderConnection(RelayingProtocol):
         if is_batch_table(frame):
             self._batches_received(frame)
             return
-        if len(frame) == CHAIN_FRAME_BYTES and (chain := decode_chain(frame)) is not None:
-            self._chain = chain
-            return
         usual = self._recogniser.recognise(frame)
         if usual is not None:
             self._serve(self._apis[PRODUCE], usual.head, usual, len(frame))
@@ -161,8 +152,6 @@ class LeaderConnection(RelayingProtocol):
             self._request_received(head, frame)
 
     def _request_received(self, head: RequestHead, frame: bytes | memoryview) -> None:
-        if self._accepts_failures is None:  # the first request never takes the fast path, so it always gets here
-            self._accepts_failures = bool(head.correlation_id & FIRST_CORRELATION_ID)
         api = self._apis.get(head.api_key)
         if api is None or not api.min_version <= head.api_version <= api.max_version:
             self._reject(head, f"Leaders do not serve version {head.api_version}.")
@@ -280,7 +269,7 @@ class LeaderConnection(RelayingProtocol):
             self._reject(head, reason, ErrorCode.message_too_large)
             return
         self._requests += 1
-        call = Call(self, head, request, size_bytes, self._requests, self._chain)
+        call = Call(self, head, request, size_bytes, self._requests)
         self._metrics.request(api.key, call.size_bytes)
         if api.is_async:
             task = self._loop.create_task(self._run(api, call))
@@ -376,10 +365,7 @@ class LeaderConnection(RelayingProtocol):
     def _respond_failure(self, head: RequestHead, code: ErrorCode) -> None:
         if head.api_key in self._apis:
             self._metrics.error(head.api_key, code.name)
-        if self._accepts_failures:
-            self.respond_encoded(head, encode_failure(head.correlation_id, code))
-        else:
-            self.close()
+        self.respond_encoded(head, encode_failure(head.correlation_id, code))
 
     def _hang_up(self, message: str, error: Exception) -> None:
         self._warn(message, error)

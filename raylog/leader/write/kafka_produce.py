@@ -1,9 +1,10 @@
-"""Serves Kafka's Produce requests as separate batches. Gateways send them below ``BATCH_TABLES_SINCE``, and all roles
-for their own records, such as the audit log and dead letters."""
+"""Serves Kafka's Produce requests as separate batches. Roles send them for their own records, such as the audit log and
+dead letters."""
 
 from raylog.leader.requests.batch_call import BatchCall, Serve
 from raylog.leader.requests.call import Call
 from raylog.model.runtime.buffers import Buffer
+from raylog.partition.produce_order import NO_CHAIN
 from raylog.protocol.internal.writes import Row
 from raylog.protocol.kafka.records import ProduceRequest, TopicKey, topic_key
 from raylog.protocol.produce_results import BatchResult, ProducedBatch, produce_response
@@ -33,7 +34,7 @@ def serve_request(call: Call, serve: Serve) -> None:
             key,
             index,
             records,
-            chain=call.chain,
+            chain=NO_CHAIN,
             version=call.head.api_version,
             timeout_ms=timeout_ms,
             transactional_id=name,

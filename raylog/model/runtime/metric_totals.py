@@ -9,7 +9,7 @@ No total may ever decrease, because Prometheus would take that for a restart. A 
 3. It deletes the superseded files. Readers skip them, in case the merge was killed before this step.
 
 A merge locks the folder against readers and other merges. Running processes take no lock, and all files keep
-prometheus-client's format, so earlier releases can still write and read the folder.
+prometheus-client's format.
 """
 
 import fcntl

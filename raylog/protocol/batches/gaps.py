@@ -12,7 +12,7 @@ from typing import Final
 from raylog.protocol.batches.batch import HEADER_BYTES, MAGIC, BatchHeader, write_header
 
 FILLED_OFFSETS_MAX: Final = 1 << 46
-"""The longest gap that is filled completely, with 32,768 batches or 2 MB. Releases before 0.4 can read such gaps."""
+"""The longest gap that is filled completely, with 32,768 batches or 2 MB."""
 _BATCH_OFFSETS_MAX: Final = 1 << 31
 _FILLER_END: Final = b"\xff" * 14 + bytes(4)
 """A filler's producer id, producer epoch, base sequence and record count."""

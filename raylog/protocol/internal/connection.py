@@ -3,30 +3,21 @@
 - Gateways use correlation ids below ``PLAN_BIT`` and ``ERROR_BIT``. A leader sets these bits in the response's
   correlation id, so that the gateway can forward most responses without decoding them.
 - A gateway offers compression (``raylog.protocol.transport.frame_compression``) by setting ``OFFER_BIT`` in a request's
-  correlation id. A leader accepts by compressing the response. A leader on a Raylog release without this feature
-  responds as usual, and the connection stays uncompressed.
-- A *chain frame* says to which chain the following Produce requests belong (``raylog.partition.produce_order``). It is
-  a Produce request with acks=0 and no topics, so a leader on a release without chains ignores it. The chain's number
-  takes the place of the timeout.
-- An *origin frame* precedes a connection's first chain, and has the form of a chain frame. Its client id names the
-  sender, and its timeout is the connection's number. A leader accepts no more requests from that sender's earlier
-  connections, because they could be written after their own retries.
+  correlation id. A leader accepts by compressing the response.
+- An *origin frame* precedes a connection's first batch of a client. It is a Produce request with acks=0 and no topics.
+  Its client id names the sender, and its timeout is the connection's number. A leader accepts no more requests from
+  that sender's earlier connections, because they could be written after their own retries.
 - A *failure frame* replaces the response to a request that the leader cannot decode, serve or respond to. It has only
-  the correlation id, with ``ERROR_BIT``, and an error code. A gateway shows that it understands these frames by
-  numbering a connection's requests from ``FIRST_CORRELATION_ID``. Earlier releases start at 1, and are disconnected.
+  the correlation id, with ``ERROR_BIT``, and an error code.
 - A *ping* is an OffsetForLeaderEpoch request without topics.
 - A leader starts a connection on its Unix socket with a *greeting*, which invites the gateway to offer shared memory.
 
 Frames that are not Kafka's start with a byte with which no request or response does.
 
 - 0x80: compressed frames (``raylog.protocol.transport.frame_compression``).
-- 0x81: the frames of the relay between zones (``raylog.protocol.relay``), from metadata version ``RELAY_SINCE``.
-- 0x82 and 0x83: tables of batches and of their results (``writes``), from ``BATCH_TABLES_SINCE``.
+- 0x81: the frames of the relay between zones (``raylog.protocol.relay``).
+- 0x82 and 0x83: tables of batches and of their results (``writes``).
 - 0xff: the greeting, and the offer of shared memory and references to it (``raylog.protocol.transport.frame_memory``).
-
-A role learns that its peer supports shared memory from the greeting, compression from ``OFFER_BIT``, failure frames
-from the first correlation id, and the feed from the response to a poll (``feed``). Every other ability follows from the
-cluster's metadata version (``raylog.model.features``), and so must each new one.
 """
 
 import struct
@@ -49,7 +40,6 @@ OFFER_BIT: Final = 1 << 30
 replace their correlation ids."""
 
 CORRELATION_ID_MASK: Final = ERROR_BIT - 1
-FIRST_CORRELATION_ID: Final = 1 << 28
 
 FRAME_BYTES_MAX: Final = 2**31 - 2**20
 """The largest frame on any internal connection. Only a damaged stream announces more, so the receiver then disconnects.
@@ -68,12 +58,7 @@ _FAILURE: Final = struct.Struct(">ih")
 FAILURE_FRAME_BYTES: Final = _FAILURE.size
 
 _PRODUCE_KEY: Final = 0
-_CHAIN_START: Final = struct.pack(">hhihhh", _PRODUCE_KEY, 3, 0, -1, -1, 0)
-"""Version 3, correlation id 0, no client id, no transactional id, and acks=0."""
-_CHAIN_END: Final = struct.Struct(">ii")
-CHAIN_FRAME_BYTES: Final = len(_CHAIN_START) + _CHAIN_END.size
 CHAIN_MAX: Final = 2**31 - 1
-_SIZE_AND_CHAIN_START: Final = CHAIN_FRAME_BYTES.to_bytes(4, "big") + _CHAIN_START
 _ORIGIN_START: Final = struct.Struct(">hhih")
 """The API key, the version, correlation id 0, and the length of the client id."""
 _ORIGIN_END: Final = struct.Struct(">hhii")
@@ -128,18 +113,6 @@ def decode_origin(frame: Buffer) -> Origin | None:
     if end <= start or _ORIGIN_START.unpack_from(frame) != (_PRODUCE_KEY, 3, 0, end - start):
         return None
     return Origin(bytes(frame[start:end]), _ORIGIN_END.unpack_from(frame, end)[2])
-
-
-def encode_chain(number: int) -> bytes:
-    """Return a chain frame, including its size prefix."""
-    return _SIZE_AND_CHAIN_START + _CHAIN_END.pack(number, 0)
-
-
-def decode_chain(frame: Buffer) -> int | None:
-    """Return the number in a chain frame, or None for any other frame."""
-    if len(frame) != CHAIN_FRAME_BYTES or frame[: len(_CHAIN_START)] != _CHAIN_START:
-        return None
-    return int(_CHAIN_END.unpack_from(frame, len(_CHAIN_START))[0])
 
 
 def has_error(response: Any) -> bool:

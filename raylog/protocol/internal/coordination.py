@@ -11,7 +11,7 @@
 - Gateways also use ShareFetch to acknowledge records (``raylog.coordination.share.wire``).
 - A DescribeTransactions response has start time 0 for a transaction that has not started (``begun_at``).
 
-Raylog's tagged fields start at 20,000, and are defined in ``raylog.protocol.schemas``. Earlier leaders ignore them.
+Raylog's tagged fields start at 20,000, and are defined in ``raylog.protocol.schemas``.
 
 - In a DescribeTransactions request, tags 20,000 to 20,003 report that a producer is waiting.
 - In a ListTransactions request, tag 20,000 selects recent timeouts. Tags 20,000 and 20,001 of each transaction in the
@@ -35,7 +35,7 @@ from raylog.model.ids import TopicId
 from raylog.protocol.values import timestamp, to_timestamp_ms
 
 _TOPIC_IDS: Final = "topic-ids:"
-"""The start of a client id that lists the ids of the request's topics. Earlier versions ignore it."""
+"""The start of a client id that lists the ids of the request's topics."""
 _TOPIC_IDS_MAX: Final = 900
 """As many as fit into a client id."""
 _PACKED_BYTES_MAX = 30_000
@@ -43,10 +43,9 @@ _PACKED_BYTES_MAX = 30_000
 must the member ids that start with that client id."""
 _NO_RETENTION = -1
 _PARTITION_SEPARATOR = "#"
-"""Separates the client's address and the ``expected_partitions`` in a packed ``ClientContext``. Earlier releases read
-the partitions as part of the address. That is harmless, because ListGroups and ListTransactions ignore the address."""
+"""Separates the client's address and the ``expected_partitions`` in a packed ``ClientContext``."""
 _USER_SEPARATOR = " "
-"""Separates the client's address from its user name, if it has one. Raylog 0.1 knows only the address."""
+"""Separates the client's address from its user name, if it has one."""
 _NOT_BEGUN_MS = 0
 """The start time that leaders send to gateways for a transaction that has not started. kio cannot decode a negative
 time here, because the field is not nullable in Kafka's schema."""

@@ -4,8 +4,7 @@ A gateway has one subscription per leader, under an id that it chooses. The *pub
 gateway of the zone, remembers how far it has sent each partition. A *poll* adds and removes partitions, and its
 response has an *update* for each partition that has changed since the previous response.
 
-A poll for a leader is a Fetch request without topics, in the tagged field 20,001. A leader of an earlier release
-ignores the tag, and responds as to any Fetch. The feed's own responses have ``_MARK`` after their correlation id.
+A poll for a leader is a Fetch request without topics, in the tagged field 20,001.
 """
 
 import struct
@@ -29,12 +28,9 @@ FeedKey = tuple[int, int]
 Aborted = tuple[int, int]
 """An aborted transaction's producer id and first offset."""
 
-_MARK: Final = 0xFE
-"""No Fetch response has this byte, which would be the start of a number of tagged fields."""
-_MARKED: Final = struct.Struct(">iB")
 _POLL: Final = struct.Struct(">Q??IHII")
 _CHANGE: Final = struct.Struct(">16siq?")
-_RESPONSE: Final = struct.Struct(">BQH")
+_RESPONSE: Final = struct.Struct(">iBQH")
 _UPDATE: Final = struct.Struct(">16siiqqqq??II")
 _ABORTED: Final = struct.Struct(">qq")
 _ID_BYTES: Final = 16
@@ -149,7 +145,7 @@ class Updates:
     def encode(self, correlation_id: int) -> list[Part]:
         """Return a frame, without copying large records."""
         buffer = FrameBuffer()
-        buffer.write(_MARKED.pack(correlation_id, _MARK) + _RESPONSE.pack(self.status, self.number, self.gap_ms_max))
+        buffer.write(_RESPONSE.pack(correlation_id, self.status, self.number, self.gap_ms_max))
         for each in self.updates:
             buffer.write(
                 _UPDATE.pack(
@@ -176,10 +172,8 @@ def decode_updates(frame: Buffer) -> Updates:
     """Decode a response without its size prefix. Raises InvalidError."""
     view = memoryview(frame)
     try:
-        if _MARKED.unpack_from(view)[1] != _MARK:
-            return Updates(DECLINED)
-        status, number, gap_ms_max = _RESPONSE.unpack_from(view, _MARKED.size)
-        response, at = Updates(status, number, gap_ms_max), _MARKED.size + _RESPONSE.size
+        _, status, number, gap_ms_max = _RESPONSE.unpack_from(view)
+        response, at = Updates(status, number, gap_ms_max), _RESPONSE.size
         while at != len(view):
             at = _decode_update(view, at, response.updates)
     except struct.error as error:

@@ -1,14 +1,12 @@
 """How gateways read from leader processes. Fetches, slot reads and the polls of the ``feed`` are Fetch requests.
 
 - A Fetch with ``max_bytes`` 0 gets offsets but no records, as soon as ``min_bytes`` are available.
-- A leader ignores the session fields, and responds with session id 0. Gateways of earlier releases, which have a
-  subscription for each consumer, then send full fetches.
+- A leader ignores the session fields, and responds with session id 0.
 - For records that are not in its memory, a leader responds with a read plan (``raylog.storage.reads.read_plan``), and
   sets ``preferred_read_replica`` to -2 if the version has that field.
 - A partition of a response has the empty tag 20,000 if its batches or its plan may cover offsets without records
-  (``raylog.gateway.fetch.sparse_records``). Gateways of earlier releases ignore the tag.
-- To avoid GETs and cross-zone traffic, a gateway sends one of the ``FarFetch`` values as its client id. Every Fetch
-  version has that field, and an older leader ignores it.
+  (``raylog.gateway.fetch.sparse_records``).
+- To avoid GETs and cross-zone traffic, a gateway sends one of the ``FarFetch`` values as its client id.
 """
 
 from enum import StrEnum
@@ -23,15 +21,11 @@ class FarFetch(StrEnum):
     """Respond with a read plan for all batches that are in the bucket, even if the tail cache has them."""
     SLOT = "\0s"
     """Send a byte range of a recent slot to a gateway in the leader's own zone. The only partition has the slot's
-    number as ``fetch_offset``, and the first byte as ``log_start_offset``. Its topic id is zero, which no gateway
-    forwards for a client, although earlier releases do forward this client id."""
+    number as ``fetch_offset``, and the first byte as ``log_start_offset``."""
 
 
-PLAN_IDS: Final = frozenset({FarFetch.PLANS.value, "\0b"})
-"""The client ids that ask for read plans. Gateways of earlier releases also send the second one."""
-FAR_FETCH_IDS: Final = frozenset({*FarFetch, *PLAN_IDS, "\0r"})
-"""The client ids that have a special meaning for the leaders of any release. If a real client uses one of them, the
-gateway must not forward it."""
+FAR_FETCH_IDS: Final = frozenset(FarFetch)
+"""If a real client uses one of these client ids, the gateway must not forward it."""
 
 
 class SlotRead(NamedTuple):

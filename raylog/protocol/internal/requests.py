@@ -12,7 +12,7 @@ from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.fetch_codec import FETCH_KEY, RawFetch, fetch_codec
 from raylog.protocol.internal.coordination import ClientContext, JoinsInSource, unpack_topic_ids, unqualified
 from raylog.protocol.internal.feed import decode_poll
-from raylog.protocol.internal.reads import PLAN_IDS, FarFetch, SlotRead
+from raylog.protocol.internal.reads import FarFetch, SlotRead
 from raylog.protocol.internal.versions import JOIN_IN_SOURCE, Api
 from raylog.protocol.kafka.offsets import OffsetCommitRequestTopic, TxnOffsetCommitRequestTopic
 from raylog.protocol.list_offsets_codec import read_any_request
@@ -25,6 +25,7 @@ _TOPIC_CLASSES: Final[dict[int, Any]] = {
     Api.TXN_OFFSET_COMMIT: TxnOffsetCommitRequestTopic,
 }
 _set_frozen: Final[Any] = object.__setattr__
+_PLANS: Final[str] = FarFetch.PLANS.value
 _SLOT: Final[str] = FarFetch.SLOT.value
 
 
@@ -33,7 +34,7 @@ class LeaderFetch:
 
     def __init__(self, body: RawFetch, client_id: str) -> None:
         self.body = body
-        self.is_far = client_id in PLAN_IDS
+        self.is_far = client_id == _PLANS
         """Whether the gateway is in another zone, and wants plans."""
 
 
@@ -73,10 +74,9 @@ def read_leader_request(frame: Buffer, head: RequestHead) -> Any:
         body = codec.decode_request(frame, head.body_start)
         if body.poll:
             return decode_poll(body.poll)
-        if client_id == _SLOT:  # a consumer behind a gateway of an earlier release may have this client id too
-            positions = codec.decode_positions(body)
-            if len(positions) == 1 and positions[0].topic is None:
-                return SlotRead(positions[0].fetch_offset, positions[0].log_start_offset, positions[0].max_bytes)
+        if client_id == _SLOT:
+            (wanted,) = codec.decode_positions(body)
+            return SlotRead(wanted.fetch_offset, wanted.log_start_offset, wanted.max_bytes)
         return LeaderFetch(body, client_id)
     if head.api_key in _FOR_COORDINATORS:
         return _for_coordinator(head, read_request(frame, head))

@@ -1,4 +1,4 @@
-"""The messages in which all clients of a gateway share their writes to a leader, from ``BATCH_TABLES_SINCE``.
+"""The messages in which all clients of a gateway share their writes to a leader.
 
 A *batch table* has one *row* for each batch. A connection numbers its rows consecutively::
 

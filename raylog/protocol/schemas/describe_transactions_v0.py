@@ -1,6 +1,6 @@
 """DescribeTransactions version 0, with the tagged fields in which a gateway reports that a producer is waiting.
 
-Only gateways send these fields, to leaders. A leader of an earlier release ignores them, and describes the transaction.
+Only gateways send these fields, to leaders.
 """
 
 from dataclasses import dataclass, field

@@ -9,8 +9,9 @@ The plan travels in the ``records`` field of an internal Fetch response, in big-
 A key length of 0 repeats the previous range's key. Ranges hold whole batches of one partition, are in offset order, and
 do not overlap.
 
-That is version 1. Later versions support *uploads*, the objects that gateways write before a leader has assigned
-offsets to their batches. The gateway that reads an upload must complete the batches' headers:
+That is version 1. A plan has the lowest version that suffices, which is the shortest. Later versions support
+*uploads*, the objects that gateways write before a leader has assigned offsets to their batches. The gateway that reads
+an upload must complete the batches' headers:
 
 - Version 2 is used if any range is in an upload. It appends ``[leader epoch i32]`` to every range. The gateway writes
   this epoch and the range's offsets into the batches. An epoch of -1 means that the stored batches already contain
@@ -27,7 +28,7 @@ import struct
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from raylog.model.errors import CorruptError, NewerFormatError
+from raylog.model.errors import CorruptError
 from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.batches.batch import MAGIC, MAGIC_POSITION, assigned
 
@@ -37,7 +38,7 @@ _VERSION_WITHOUT_STAMPS: Final = 2
 _VERSION_WITHOUT_UPLOADS: Final = 1
 RANGES_MAX: Final = 0xFFFF
 SHORT_DELTA_MAX: Final = 0xFFFF_FFFF
-"""The highest last offset delta that releases before 0.4 can put into a plan, or read from one."""
+"""The highest last offset delta of the versions before 4."""
 
 _MAGIC: Final = b"RLRP"
 _HEAD: Final = struct.Struct(">4sBH")
@@ -167,9 +168,7 @@ def _decoded(view: memoryview) -> tuple[ObjectRange, ...]:
     if magic != _MAGIC:
         raise CorruptError(f"A read plan has the wrong magic number {magic!r}.")
     if not _VERSION_WITHOUT_UPLOADS <= version <= VERSION:
-        raise NewerFormatError(
-            f"A leader sent a read plan of version {version}, but this Raylog reads 1 to {VERSION}: use a newer Raylog."
-        )
+        raise CorruptError(f"A read plan has the unknown version {version}.")
     at, layout = _HEAD.size, _LONG_RANGE if version == VERSION else _RANGE
     ranges: list[ObjectRange] = []
     key = ""

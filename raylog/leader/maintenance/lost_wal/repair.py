@@ -95,10 +95,7 @@ class LostWalRepair:
 
     async def pending_takeovers(self) -> Sequence[Assignment]:
         """Return the partitions that have moved to this leader, and whose adoption the controller has not recorded."""
-        leader_id, topics = self._environment.leader_id, (await self._routes()).topics.values()
-        routes = [route for topic in topics for route in topic.partitions if route.leader_id == leader_id]
-        if all(route.moving_from is None for route in routes):
-            return []  # avoids a call that a controller of an earlier version does not support
+        leader_id = self._environment.leader_id
         return await self._retries.run(lambda: self._controller.pending_takeovers(leader_id), _RETRYING)
 
     async def run(self, cores: Sequence[Partition]) -> Appends:
