@@ -18,7 +18,6 @@ from raylog.lab.history.history import Part
 from raylog.model.acls import Acl, Resource
 from raylog.model.client_quotas import BYTE_RATES, CLIENT_ID, REQUEST_TIME, USER
 from raylog.model.errors import RetryError
-from raylog.model.features import ALL_QUOTAS_SINCE
 from raylog.model.security import ITERATIONS, salted_password
 from raylog.protocol.error_codes import error_codes
 from raylog.protocol.messages import request_of
@@ -59,7 +58,7 @@ _NEVER_CREATED = "forbidden"
 def clients(cluster: SimCluster, world: World, client: Callable[[str], Client]) -> list["AclAdmin | QuotaAdmin"]:
     """Return the clients for the access control features of this run."""
     shape = cluster.shape.access
-    limits_requests = shape.has_request_quota and not cluster.shape.predates(ALL_QUOTAS_SINCE)
+    limits_requests = shape.has_request_quota
     return [
         *([AclAdmin(cluster, world, client("acl-admin"))] if shape.has_acls else []),
         *([QuotaAdmin(world, client("quota-admin"), limits_requests=limits_requests)] if shape.has_quotas else []),

@@ -23,7 +23,7 @@ class AccessShape:
     session_ms_max: int = 0
     has_quotas: bool = False
     has_request_quota: bool = False
-    """Whether those quotas include ``request_percentage``, unless the run starts at a metadata version without it."""
+    """Whether those quotas include ``request_percentage``."""
 
     @classmethod
     def drawn(cls, seed: str) -> "AccessShape":

@@ -38,8 +38,6 @@ class ControllerSeat:
         self.process: Process | None = None
         self.loss = 0.0
         self.route_check = RouteCheck(loop.errors)
-        self.has_legacy_routes = False
-        """Whether half of the routing updates have the form of earlier releases."""
 
     def cut_off(self, node: str, seconds: float) -> None:
         """Silently hold a node's calls for this long."""
@@ -85,9 +83,6 @@ class ControllerSeat:
         answer: asyncio.Future[Any] = loop.create_future()
         self._pending[answer] = process
         is_answered = fate >= self.loss
-        is_route_poll = name == "watch_routes"
-        if is_route_poll and self.has_legacy_routes and args[0] % 2:
-            name = "watch_legacy_routes"
         controller, full_list = process.role, None
 
         async def there() -> None:
@@ -96,7 +91,7 @@ class ControllerSeat:
             try:
                 result = as_it_travels(await getattr(controller, name)(*as_it_travels(args), **as_it_travels(kwargs)))
                 if self._is_checked:
-                    if is_route_poll:
+                    if name == "watch_routes":
                         self.route_check.note_sent(controller, result.version)
                     full_list = self.assignments.full_list(controller, name, args, result)
             except RaylogError as caught:

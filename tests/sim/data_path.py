@@ -18,7 +18,6 @@ PATTERNS = (
 )
 NOT_SIMULATED = {
     "gateway/leaders/relay_probe.py": "it serves only raylog doctor, and carries no records",
-    "gateway/redirects/legacy_switches.py": "clients that report a library start after the upgrade has finished",
     "raylog/protocol/relay/folder_files.py": "the simulated file system replaces it",
     "raylog/leader/flush/unflushed_reader.py": "it needs a long outage, which the scenario spilling_outages arranges",
     "raylog/storage/wals/wal_access.py": "the simulated disk replaces its probes",

@@ -1,11 +1,9 @@
-"""Mutations of the code that maintains the metadata's indexes and version (see ``tests.sim.mutations``)."""
+"""Mutations of the code that maintains the metadata's indexes (see ``tests.sim.mutations``)."""
 
 from collections.abc import Iterator
 from unittest.mock import patch
 
 from raylog.controller.metadata.indexes import Indexes
-from raylog.controller.metadata.metadata_log import MetadataLog
-from raylog.model.features import METADATA_VERSION
 from tests.sim.detection.mutation import mutation
 
 
@@ -22,17 +20,4 @@ def a_moved_partition_is_counted_once() -> Iterator[None]:
             self.topic_leaders.count(partition.topic_id, leader_id, 1)
 
     with patch.object(Indexes, "_count_leadership", keep):
-        yield
-
-
-@mutation(anomaly="metadata version that is not durable", needs=lambda shape: shape.predates(METADATA_VERSION))
-def a_new_metadata_version_waits_for_its_slot() -> Iterator[None]:
-    """The controller announces the new version as soon as it is asked to finish the upgrade."""
-    raise_version = MetadataLog.raise_version
-
-    def raise_early(self):
-        raise_version(self)
-        self.version = self.planned_version
-
-    with patch.object(MetadataLog, "raise_version", raise_early):
         yield

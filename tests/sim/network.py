@@ -20,7 +20,6 @@ from unittest.mock import patch
 
 from raylog.gateway.leaders.produce_channel import ProduceChannel
 from raylog.model.runtime import system
-from raylog.protocol.internal.connection import decode_origin
 from raylog.protocol.internal.writes import is_batch_table
 from raylog.protocol.topic_produce import PRODUCE
 from tests.sim.batch_tables import TableWatch
@@ -199,7 +198,6 @@ class SimTransport(asyncio.Transport):
     def _count_batches(self, requests: bytes) -> None:
         for size_bytes, frame in _frames(requests):
             if is_produce(frame):
-                self.tables.has_requests |= decode_origin(frame) is None
                 self.peer.process.produce_bytes += size_bytes
                 self.produce_bytes_max = self.peer.produce_bytes_max = max(self.produce_bytes_max, size_bytes)
             elif self._is_table(frame):

@@ -4,10 +4,8 @@ each."""
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import replace
 from itertools import product
 
-from raylog.model.features import PARTNERS_SINCE
 from raylog.storage.keys import UPLOADS_PREFIX
 from tests.sim.cut_scenarios import Follower
 from tests.sim.kafka import Connection
@@ -15,7 +13,6 @@ from tests.sim.loop import Process
 from tests.sim.nemesis import Nemesis, partner_nodes
 from tests.sim.run import Run
 from tests.sim.shape import Shape, limits
-from tests.sim.upgrade import finish_upgrade
 
 PARTNERS_SHAPE = Shape(
     gateways=6,
@@ -28,7 +25,6 @@ PARTNERS_SHAPE = Shape(
     produce_path="bucket",
     limits=limits(trim_grace_s=240.0, garbage_interval_s=10.0),
 )
-UPGRADE_SHAPE = replace(PARTNERS_SHAPE, metadata_version=PARTNERS_SINCE - 1)
 _WAIT_S_MAX = 30.0
 
 
@@ -88,22 +84,6 @@ async def repeated_losses(run: Run) -> None:
         await asyncio.sleep(1.0)
         nemesis.heal()
         await _until_partners_serve(run, producers)
-
-
-async def finished_upgrade(run: Run) -> None:
-    """Finish an upgrade while uploads are in flight, and while one uploading node has yet to hear of it."""
-    cluster, rng = run.cluster, run.rng
-    with _producers(run) as producers:
-        await _until_served(run, producers, lambda one: _is_in_own_zone(run, one))
-        node = await _next_uploader(run, producers)
-        assert not partner_nodes(cluster), "partners were recorded before the upgrade was finished"
-        cluster.pause(rng.choice(cluster.gateways_of(node)), rng.uniform(0.0, 1.5))
-        if rng.random() < 0.5:
-            cluster.loop.later(rng.uniform(0.0, 0.3), cluster.kill, cluster.controller)
-        await finish_upgrade(cluster)
-        await _until_partners_serve(run, producers)
-        run.trace.event("upgraded", await _next_uploader(run, producers))
-        await asyncio.sleep(2.0)
 
 
 @contextmanager

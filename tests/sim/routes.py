@@ -17,7 +17,7 @@ class RouteCheck:
         """Build the table of the controller's current version from scratch."""
         if version not in self._full:
             metadata, rules = controller._parts.metadata, controller._context.rules
-            self._full[version] = RouteMaker(rules, metadata.durable, version, metadata.version).table()
+            self._full[version] = RouteMaker(rules, metadata.durable, version).table()
 
     def watch(self, name: str, follower: RouteFollower) -> None:
         def offer(update: RoutingTable | RouteDelta) -> None:

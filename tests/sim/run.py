@@ -14,14 +14,11 @@ from typing import Any
 
 from kio.schema.errors import ErrorCode
 
-from raylog.controller.metadata.records import encode_records
 from raylog.lab.history.checker import check
 from raylog.lab.history.history import History, Retention
 from raylog.leader.links.unexpected import REPLICATION_FAILED
 from raylog.model.errors import CorruptError
 from raylog.model.runtime.unexpected import is_expected
-from raylog.storage.checkpoint import NO_WRITER, Checkpoint, write_checkpoint
-from raylog.storage.keys import METADATA_PREFIX
 from tests.harness.clocks import LoopClock
 from tests.sim import access, kafka, share_members, streams_members, transactions
 from tests.sim.append_times import AppendTimes
@@ -53,7 +50,6 @@ from tests.sim.subscribers.phase import run_quiet_phase
 from tests.sim.subscribers.polls import checked_polls
 from tests.sim.subscribers.subscriber import Habits, Subscriber
 from tests.sim.trace import Trace
-from tests.sim.upgrade import upgrade_midway
 
 RECOVERY_S_MAX = 90.0
 """After the last fault, every partition must accept writes and reads again within this time."""
@@ -135,7 +131,6 @@ class Run:
             self._extremes += [ExtremeTopic(self.shape, self.world, self.client(f"extreme-{i}")) for i in range(3)]
         if self.shape.has_crowd:
             self._extremes.append(Crowd(self.shape, self.world, self.client("crowd")))
-        self.cluster.seat.has_legacy_routes = Random(f"{seed}/routes").random() < 0.2
         self.anomalies: list[str] = []
 
     def execute(self) -> Report:
@@ -186,9 +181,6 @@ class Run:
 
     async def _main(self) -> None:
         self.trace.event("shape", self.shape)
-        if (version := self.shape.metadata_version) is not None:
-            empty = Checkpoint(slot=1, epoch=1, writer_id=NO_WRITER, state=encode_records([], version))
-            await write_checkpoint(self.cluster.bucket.objects, METADATA_PREFIX, empty)
         if self.shape.unmounted_node is not None:
             self.cluster.file_system.inject(FileFault.UNMOUNTED, math.inf, self.shape.unmounted_node)
         await self.cluster.start()
@@ -202,9 +194,6 @@ class Run:
             return
         tasks = [people.run(client.run()) for client in self._clients()]
         tasks.append(people.run(self._create_more()))
-        if self.shape.metadata_version is not None and self._trouble is random_trouble:
-            rng = Random(f"{self.seed}/upgrade")
-            tasks.append(asyncio.ensure_future(upgrade_midway(self.cluster, self.world, rng, self.trouble_s)))
         branching = people.run(branch_once(self, Random(f"{self.seed}/branch"))) if self.shape.has_branch else None
         await self._trouble(self)
         self.world.is_over = True

@@ -52,8 +52,6 @@ from tests.sim.order_scenarios import (
 )
 from tests.sim.partner_scenarios import (
     PARTNERS_SHAPE,
-    UPGRADE_SHAPE,
-    finished_upgrade,
     lost_partner,
     lost_uploading_zone,
     repeated_losses,
@@ -466,7 +464,6 @@ SCENARIOS = {
     "lost_partner": (PARTNERS_SHAPE, lost_partner),
     "lost_uploading_zone": (PARTNERS_SHAPE, lost_uploading_zone),
     "repeated_losses": (PARTNERS_SHAPE, repeated_losses),
-    "finished_upgrade": (UPGRADE_SHAPE, finished_upgrade),
     "lost_zones": (zoned_shape, lost_zones),
     "resting": (RESTING_SHAPE, resting),
     "zones": (ZONES_SHAPE, zones),

@@ -7,7 +7,6 @@ from enum import Enum, auto
 from random import Random
 from typing import Any
 
-from raylog.model.features import BRANCHES_SINCE, GROUPS_SINCE, METADATA_VERSION, METADATA_VERSION_MIN, ZONE_PATHS_SINCE
 from raylog.model.limits import Limits
 from raylog.model.limits.controller import BalanceLimits, ControllerLimits
 from raylog.model.limits.leader import CompactionLimits, IndexLimits, LeaderLimits
@@ -133,8 +132,6 @@ class Shape:
     """Whether the file WAL shares a disk with the bucket, and is bypassed when it has a backlog."""
     disk_bytes: int | None = None
     """The size of the bucket's disk, or None if the bucket is not on a local disk."""
-    metadata_version: int | None = None
-    """If set, the cluster starts at this earlier version, as in an unfinished upgrade."""
     has_nodes: bool = False
     """Whether the controller knows of the nodes, and places leaders on them."""
     clocks_agree: bool = False
@@ -243,13 +240,8 @@ class Shape:
     @property
     def topic_configs(self) -> dict[str, str]:
         """The settings that all topics share."""
-        is_implicit = self.produce_path == "auto" and self.predates(ZONE_PATHS_SINCE)  # allowed only as the default
-        configs = {"raylog.produce.path": self.produce_path} if self.has_zones and not is_implicit else {}
+        configs = {"raylog.produce.path": self.produce_path} if self.has_zones else {}
         return configs | ({"message.timestamp.type": "LogAppendTime"} if self.has_append_times else {})
-
-    def predates(self, metadata_version: int) -> bool:
-        """Return whether the cluster starts below this metadata version."""
-        return (self.metadata_version or METADATA_VERSION) < metadata_version
 
     def zone_of(self, node: str) -> str | None:
         return f"zone-{self.nodes.index(node) // self.nodes_per_zone}" if self.has_zones else None
@@ -272,7 +264,6 @@ class Shape:
         if "/" not in seed:
             shape = replace(shape, has_chorus=not is_plain and Random(f"{seed}/chorus").random() < 0.25)
             shape = _with_extremes(shape, Random(f"{seed}/extremes"))
-            shape = shape if is_plain else _with_upgrade(shape, Random(f"{seed}/old upgrades"))
             shape = replace(shape, has_slow_phase=Random(f"{seed}/months").random() < 0.1)
             shape = shape if is_plain else _with_following_clients(shape, Random(f"{seed}/followers"))
             shape = replace(shape, watches_roles=not is_plain and Random(f"{seed}/watch").random() < 0.3)
@@ -534,17 +525,6 @@ def _with_extremes(shape: Shape, rng: Random) -> Shape:
         return shape
     leader = replace(shape.limits.leader, producers_max=rng.choice((12, 16)))
     return replace(shape, has_crowd=True, limits=replace(shape.limits, leader=leader))
-
-
-def _with_upgrade(shape: Shape, rng: Random) -> Shape:
-    """Start some clusters at an earlier metadata version that allows their clients and initial settings."""
-    needs = (
-        (GROUPS_SINCE, shape.has_consumer_groups or shape.has_share_groups or shape.has_streams_groups),
-        (BRANCHES_SINCE, shape.has_branch),
-        (ZONE_PATHS_SINCE, shape.second_produce_path == "auto"),
-    )
-    oldest = max((version for version, is_needed in needs if is_needed), default=METADATA_VERSION_MIN)
-    return replace(shape, metadata_version=rng.randrange(oldest, METADATA_VERSION)) if rng.random() < 0.2 else shape
 
 
 def _with_pages(shape: Shape, rng: Random) -> Shape:

@@ -48,7 +48,6 @@ HAPPENED = {
     "lost_partner": {"partner-killed": 1, "partner-hung": 1, "steered": 6},
     "lost_uploading_zone": {"zone-killed": 1, "zone-hung": 1, "steered": 6},
     "repeated_losses": {"steered": 3, "kill": 3, "pause": 3},
-    "finished_upgrade": {"upgraded": 2},
     "lost_zones": {"zone-lost": 3, "served": 3, "elsewhere": 1},
     "collected_moves": {"in-between": 3},
     "resting": {"rest": 8},
@@ -135,7 +134,7 @@ def test_nothing_is_lost_whatever_happens() -> None:
     outcomes = list(run_seeds(map(str, range(SEEDS))))
     seen = _events_of_sound(outcomes)
     assert 0.6 * sum(outcome.sent for outcome in outcomes) < sum(outcome.acknowledged for outcome in outcomes)
-    assert all(seen[what] >= 3 for what in (*TROUBLE, *TABLE_EVENTS, "upgraded", "feed-passed")), seen
+    assert all(seen[what] >= 3 for what in (*TROUBLE, *TABLE_EVENTS, "feed-passed")), seen
     assert all(seen[what] for what in (*FILE_FAULTS, "ring-read", "wal-read", "relayed")), seen
 
 

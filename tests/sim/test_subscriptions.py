@@ -17,7 +17,7 @@ from raylog.leader.partitions.hosted import HostedPartition
 from raylog.leader.read.feed import LeaderFeed
 from raylog.leader.read.fetch import Fetcher
 from raylog.protocol.batches.batch import TRANSACTIONAL, headers
-from raylog.protocol.fetch_codec import FetchCodec, FetchResults
+from raylog.protocol.fetch_codec import FetchCodec
 from raylog.protocol.internal import publisher
 from raylog.protocol.values import ms
 from tests.sim import kafka, network
@@ -410,15 +410,11 @@ async def test_a_leader_drops_a_subscription_that_is_not_polled(world):
 @pytest.mark.long
 @both_clients
 @simulated
-async def test_leaders_may_be_rolled_back_and_upgraded_under_a_consumer(world, monkeypatch, has_session):
-    consumer, serve = await world.consumer(has_session), LeaderFeed.serve
-
-    def ignoring_the_tag(_, call):
-        call.respond(FetchResults())
-
+async def test_leaders_may_decline_and_accept_subscriptions_under_a_consumer(world, monkeypatch, has_session):
+    consumer = await world.consumer(has_session)
     monkeypatch.setattr(feed_sources, "_DECLINED_S", 5.0)
-    for release, watched in ((ignoring_the_tag, 0), (serve, PARTITIONS)):
-        monkeypatch.setattr(LeaderFeed, "serve", release)
+    for is_over_limit, watched in ((lambda _: True, 0), (publisher.Publisher._is_over_limit, PARTITIONS)):
+        monkeypatch.setattr(publisher.Publisher, "_is_over_limit", is_over_limit)
         await consumer.idle(round(2 * publisher._UNUSED_S) + 2)
         assert world.watched == watched
         for partition in (0, 1, 1, 39):

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
+from dataclasses import replace
 from typing import Any
 from unittest.mock import patch
 
@@ -21,6 +22,7 @@ from raylog.leader.maintenance.lost_wal.repair import LostWalRepair
 from raylog.leader.parts import LeaderParts
 from raylog.model.admin import LeaderAssignments
 from raylog.model.errors import NotFoundError
+from raylog.model.standby import Primary
 from raylog.partition.cleaning import BatchFilter
 from raylog.storage.stores import branch_store
 from raylog.storage.stores.branch_store import BranchStore
@@ -229,7 +231,12 @@ def a_branch_keeps_its_parents_retention() -> Iterator[None]:
 
 @mutation(anomaly=r"group \S+ resumes", combined=True, directed="combined/early_failover")
 def a_repeated_promotion_has_the_last_offsets() -> Iterator[None]:
-    yield from _patched((standby.Standby, "_defers_offsets", _returns(False)))
+    submit = standby.Standby._submit
+
+    def without_deferral(self: standby.Standby, records: Any, primary: Primary) -> None:
+        submit(self, records, replace(primary, defers_offsets=False))
+
+    yield from _patched((standby.Standby, "_submit", without_deferral))
 
 
 @mutation(anomaly="is aborted", combined=True, directed="combined/lost_abort")

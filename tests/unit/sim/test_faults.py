@@ -7,7 +7,6 @@ from random import Random
 import pytest
 
 from raylog.model.errors import RetryError
-from raylog.model.features import METADATA_VERSION, METADATA_VERSION_MIN
 from tests.sim.bucket import Bucket, BucketClient
 from tests.sim.combined.places import Place
 from tests.sim.head.shape import drawn_shape
@@ -24,7 +23,6 @@ def test_seeds_vary_every_property_and_most_can_upload():
     fixed = {name for name in names if all(getattr(shape, name) == getattr(shapes[0], name) for shape in shapes)}
     of_scenarios = {"disk_bytes", "clock_offsets_s", "wal_waiting_bytes_max", "wal_commit_bytes_max"}
     assert fixed == {"is_checked", "object_policy", *of_scenarios}
-    assert {shape.metadata_version for shape in shapes} == {None, *range(METADATA_VERSION_MIN, METADATA_VERSION)}
     assert {each for shape in shapes for each in shape.operations} == set(Operation)
     assert sum(shape.has_zones and "object" in shape.wal_classes for shape in shapes) >= len(shapes) / 2
 
