@@ -144,7 +144,7 @@ def _build(paths: list[str], recipe: str) -> Manifest:
     return Manifest(library=name, modules=modules, sources=sources, recipe=recipe)
 
 
-def _translate(paths: list[str]) -> "list[Extension]":
+def _translate(paths: list[str]) -> list[Extension]:
     """Generate the C files of the library, and of the extension module that forwards to it for each path."""
     messages = io.StringIO()
     try:

@@ -10,7 +10,7 @@ from collections.abc import AsyncGenerator, Callable, Collection
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 
 import ray
 
@@ -23,20 +23,17 @@ class LostTaskError(RetryError):
     """Ray lost a task, or the task hung."""
 
 
-P = ParamSpec("P")
-T = TypeVar("T")
-
 _THREADS_MAX = 32
 
 _threads = ThreadPoolExecutor(max_workers=_THREADS_MAX, thread_name_prefix="asks-ray")
 
 
-async def in_a_thread(work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+async def in_a_thread[**P, T](work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
     """Run a blocking Ray call in the dedicated thread pool."""
     return await asyncio.get_running_loop().run_in_executor(_threads, partial(work, *args, **kwargs))
 
 
-async def ask_ray(work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+async def ask_ray[**P, T](work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
     """Run a blocking Ray call in the dedicated thread pool. Raises RetryError if the call to Ray fails."""
     try:
         return await in_a_thread(work, *args, **kwargs)
@@ -92,7 +89,7 @@ async def task_result(submit: Callable[[], Any], lost: str) -> Any:
     return outcome.unwrap()
 
 
-async def task_results(submit: Callable[[], Any], lost: str, within_s: float) -> AsyncGenerator[Any, None]:
+async def task_results(submit: Callable[[], Any], lost: str, within_s: float) -> AsyncGenerator[Any]:
     """Start a streaming Ray task by calling ``submit``, and yield its results. The task must yield ``Outcome`` objects.
     This function yields the value of each one, or raises its error.
 

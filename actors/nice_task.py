@@ -7,7 +7,7 @@ from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator
 from concurrent.futures import Future
 from contextlib import aclosing
 from queue import SimpleQueue
-from typing import Any, TypeVar
+from typing import Any
 
 from raylog.model.errors import RaylogError
 from raylog.model.runtime import system
@@ -21,7 +21,6 @@ _NICENESS = 10
 
 _ITEMS_AHEAD = 1
 
-T = TypeVar("T")
 Work = Callable[[], Coroutine[Any, Any, Any]]
 
 
@@ -31,7 +30,7 @@ def run_nicely(work: Work, name: str) -> Outcome:
     return begin_in_thread(lambda: _run(work), name).result()
 
 
-def call_nicely(work: Callable[[], T], name: str) -> T:
+def call_nicely[T](work: Callable[[], T], name: str) -> T:
     """Call a blocking function at low priority."""
 
     def call() -> T:
@@ -41,7 +40,7 @@ def call_nicely(work: Callable[[], T], name: str) -> T:
     return begin_in_thread(call, name).result()
 
 
-def iterate_nicely(work: Callable[[], AsyncGenerator[T, None]], name: str) -> Iterator[T]:
+def iterate_nicely[T](work: Callable[[], AsyncGenerator[T]], name: str) -> Iterator[T]:
     """Run an async generator at low priority, yielding its items and propagating its errors.
 
     The generator runs slightly ahead of the caller, and stops soon after the iterator is closed.
@@ -89,7 +88,7 @@ def outcome_of(work: Work) -> Outcome:
         return Outcome.of_error(error)
 
 
-def begin_in_thread(work: Callable[[], T], name: str) -> "Future[T]":
+def begin_in_thread[T](work: Callable[[], T], name: str) -> "Future[T]":
     """Start ``work`` in a daemon thread, and return a future for its result."""
     done: Future[T] = Future()
     done.set_running_or_notify_cancel()  # the thread cannot be cancelled

@@ -13,7 +13,7 @@ from concurrent.futures import Future
 from contextlib import contextmanager
 from functools import cache
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import ray
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
@@ -40,7 +40,6 @@ if TYPE_CHECKING:
 
     from raylog.bucket.log_range import Split
 
-T = TypeVar("T")
 
 _TASK_S_MAX = 480.0
 """A task normally takes seconds, but may wait for a place, and for busy brokers."""
@@ -84,7 +83,7 @@ class RayTasks:
     def width(self) -> int:
         return self._width or asyncio.run_coroutine_threadsafe(self._find_places(), self._loop).result()
 
-    def start(self, work: Callable[[], T]) -> "Future[T]":
+    def start[T](self, work: Callable[[], T]) -> "Future[T]":
         return asyncio.run_coroutine_threadsafe(self._run(work), self._loop)
 
     async def _find_places(self) -> int:
@@ -96,7 +95,7 @@ class RayTasks:
                 self._free.put_nowait(place)
         return self._width
 
-    async def _run(self, work: Callable[[], T]) -> T:
+    async def _run[T](self, work: Callable[[], T]) -> T:
         if not self._width:
             await self._find_places()
         place = await self._free.get()
@@ -183,7 +182,7 @@ def _place(folder: Path, places: int, clock: Clock) -> Iterator[None]:
         yield
 
 
-def read_bucket(config: ClusterConfig, split: "Split") -> Generator[tuple["pa.Table", str], None, None]:
+def read_bucket(config: ClusterConfig, split: "Split") -> Generator[tuple["pa.Table", str]]:
     """Read records from the bucket with this node's own client (``raylog.tables.records.Read``)."""
     setup = set_up_role(config, "tables", _node_name())
     from raylog.bucket.split_reader import SplitReader

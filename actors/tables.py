@@ -42,7 +42,7 @@ class RayTables:
         self._suspects: set[TopicId] = set()
         """The topics whose last task died."""
 
-    async def write(self, topics: Collection[TopicId]) -> AsyncGenerator[tuple[TopicId, TableOutcome], None]:
+    async def write(self, topics: Collection[TopicId]) -> AsyncGenerator[tuple[TopicId, TableOutcome]]:
         """Write the topics' Iceberg tables in one Ray task, and yield each table's outcome as it finishes.
 
         If the task dies or hangs, each unfinished table gets an outcome with ``is_behind`` set. ``is_lost`` is also set
@@ -82,7 +82,7 @@ def write_in_task(config: ClusterConfig, topics: Collection[TopicId]) -> Iterato
         yield Outcome.of_error(error)
 
 
-async def _write(config: ClusterConfig, topics: Collection[TopicId]) -> AsyncGenerator[TableProgress, None]:
+async def _write(config: ClusterConfig, topics: Collection[TopicId]) -> AsyncGenerator[TableProgress]:
     setup = set_up_role(config, "tables", this_node().name)
     keep_for_controller(setup)
     from raylog.actors.table_tasks import RayTasks, read_bucket

@@ -121,7 +121,7 @@ class _Members:
                 ),
                 _TIMEOUT_S,
             )
-        except (Gone, OSError):
+        except Gone, OSError:
             return False
         if response.error_code in _FENCED:
             member.epoch, member.assigned, member.reports_assignment = 0, (), True
@@ -151,15 +151,15 @@ class _CpuTimes:
     """Keyed by process id."""
 
     @classmethod
-    def by(cls, server: Server) -> "_CpuTimes":
+    def by(cls, server: Server) -> _CpuTimes:
         return cls(gateway=sum(server.cpu_seconds_of("Gateway").values()), leaders=server.cpu_seconds_of("Leader"))
 
-    def since(self, before: "_CpuTimes", count: int) -> tuple[float, float]:
+    def since(self, before: _CpuTimes, count: int) -> tuple[float, float]:
         """Return the gateway's and the leaders' CPU microseconds since ``before``, divided by ``count``."""
         leaders = sum(spent - before.leaders.get(pid, 0.0) for pid, spent in self.leaders.items())
         return (self.gateway - before.gateway) / count * 1e6, leaders / count * 1e6
 
-    def busiest(self, before: "_CpuTimes") -> int:
+    def busiest(self, before: _CpuTimes) -> int:
         """Return the process id of the leader that has used the most CPU time since ``before``."""
         return max(self.leaders, key=lambda pid: self.leaders[pid] - before.leaders.get(pid, 0.0))
 

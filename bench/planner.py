@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 from random import Random
 from statistics import median
-from typing import Annotated, Final, TypeVar
+from typing import Annotated, Final
 
 import typer
 
@@ -20,8 +20,6 @@ from raylog.controller.balance.describe import explain
 from raylog.controller.balance.plan import ClusterView, Goals, LeaderView, PartitionName, PartitionView, Plan, Standing
 from raylog.controller.balance.planner import plan
 from raylog.model.ids import LeaderId
-
-T = TypeVar("T")
 
 _TOPIC_PARTITIONS: Final = 100
 _CAPACITY: Final = 128.0 * 2**20
@@ -107,7 +105,7 @@ def _moved(cluster: ClusterView, made: Plan) -> ClusterView:
     )
 
 
-def _timed(work: Callable[[], T]) -> tuple[float, T]:
+def _timed[T](work: Callable[[], T]) -> tuple[float, T]:
     times = []
     for _ in range(_ROUNDS):
         began_s = time.thread_time()

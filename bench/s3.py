@@ -117,7 +117,7 @@ async def _cpu_ms(request: Callable[[], Awaitable[None]], count: int) -> float:
     return 1000 * (time.process_time() - began_s) / count
 
 
-def _serve(ports: "multiprocessing.Queue[int]", certificate: str) -> None:
+def _serve(ports: multiprocessing.Queue[int], certificate: str) -> None:
     """Run a stub store that discards all data. Put its HTTP port on ``ports``, then its HTTPS port."""
     tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     tls.load_cert_chain(certificate)

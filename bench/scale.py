@@ -10,7 +10,7 @@ import pickle
 import time
 from collections.abc import Callable
 from random import Random
-from typing import Annotated, Any, Final, TypeVar
+from typing import Annotated, Any, Final
 
 import psutil
 import typer
@@ -34,8 +34,6 @@ from raylog.model.limits.storage import LogLimits
 from raylog.model.runtime.clock import SystemClock
 from raylog.model.runtime.logs import role_logger
 from raylog.storage.stores.memory_store import MemoryStore
-
-T = TypeVar("T")
 
 _LARGEST_REPORTED: Final = Load(nodes=4_000, gib_s=100, partitions=100_000)
 _CALLS: Final = 500
@@ -147,7 +145,7 @@ async def commit_seconds(polls: int) -> float:
     return min(taken)
 
 
-def _timed(work: Callable[[], T]) -> tuple[float, T]:
+def _timed[T](work: Callable[[], T]) -> tuple[float, T]:
     began_s = time.thread_time()
     result = work()
     return time.thread_time() - began_s, result

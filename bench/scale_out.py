@@ -126,7 +126,7 @@ def scale_out(
     return table
 
 
-def clusters(setups: Iterable[Setup]) -> Generator[tuple["Nodes", Setup], None, None]:
+def clusters(setups: Iterable[Setup]) -> Generator[tuple[Nodes, Setup]]:
     """Yield each setup with a cluster in which only its first nodes serve."""
     for _, group in groupby(setups, lambda setup: (setup.zones, setup.case.wal, setup.has_tls)):
         alike = list(group)

@@ -4,21 +4,20 @@ traffic for ``raylog doctor`` and the console."""
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from math import inf
 from statistics import fmean
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from raylog.model.limits.controller import stretch
 from raylog.model.load import GatewayLoad
 from raylog.model.routing import BrokerEndpoint
 from raylog.model.runtime.clock import Clock
 
-T = TypeVar("T")
 _KEPT_REPORTS: Final = 3
 """The number of reporting intervals after which a report expires, since its gateway may have exited."""
 _MEANS_S: Final = 1.0
 """How long the mean CPU usages are reused, so that a report need not visit all others."""
 
 
-class _Latest(Generic[T]):
+class _Latest[T]:
     """The latest report of each gateway."""
 
     def __init__(self, clock: Clock, report_s: float) -> None:

@@ -69,7 +69,7 @@ class Auditor(Protocol):
     """The interface to the audit log (``gateway.audit``). Nothing is recorded while the audit log is disabled."""
 
     async def auto_create(
-        self, context: "RequestContext", names: Sequence[str], create: Callable[[], Awaitable[list[TopicResult]]]
+        self, context: RequestContext, names: Sequence[str], create: Callable[[], Awaitable[list[TopicResult]]]
     ) -> list[TopicResult]:
         """Auto-create the topics ``names`` by calling ``create``, record that in the audit log, and return the results.
 
@@ -77,13 +77,13 @@ class Auditor(Protocol):
         """
         ...
 
-    def error_response(self, context: "RequestContext", response: object, codes: Set[ErrorCode]) -> None:
+    def error_response(self, context: RequestContext, response: object, codes: Set[ErrorCode]) -> None:
         """Audit each resource that has an authorization error in ``response``. ``codes`` are all its error codes."""
         ...
 
-    def denied(self, context: "RequestContext", kind: Resource, name: str) -> None: ...
+    def denied(self, context: RequestContext, kind: Resource, name: str) -> None: ...
 
-    def authentication_failed(self, client: "Client", client_id: str, reason: str) -> None: ...
+    def authentication_failed(self, client: Client, client_id: str, reason: str) -> None: ...
 
 
 @dataclass(slots=True, kw_only=True, eq=False)

@@ -27,7 +27,7 @@ class ApiMetrics:
 
     __slots__ = ("_latency", "_metrics", "_name", "bytes_in", "bytes_out", "failures")
 
-    def __init__(self, metrics: "GatewayMetrics", name: str) -> None:
+    def __init__(self, metrics: GatewayMetrics, name: str) -> None:
         self._metrics = metrics
         self._name = name
         self._latency = BufferedHistogram(_LATENCY_BUCKETS_S, partial(metrics.latency_s.labels, name))

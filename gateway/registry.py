@@ -28,7 +28,7 @@ The contract of a handler ``handler(context, request) -> Response``:
 from collections.abc import Awaitable, Callable, Mapping, Set
 from dataclasses import dataclass
 from types import MappingProxyType
-from typing import Any, TypeVar
+from typing import Any
 
 from kio.schema.errors import ErrorCode
 from kio.static.protocol import Payload
@@ -81,21 +81,20 @@ class Api:
 ApiTable = Mapping[int, Api]
 
 _registered: dict[int, Api] = {}
-_H = TypeVar("_H", bound=Handler)
 
 
-def handles(
+def handles[H: Handler](
     request: type[Payload],
     min_version: int,
     max_version: int,
     *,
     unsupported: Unsupported | None = None,
     left_out: str = "",
-) -> Callable[[_H], _H]:
+) -> Callable[[H], H]:
     """Register the decorated function as the handler of a request type, for an inclusive range of versions."""
     api_key = request.__api_key__
 
-    def register(handler: _H) -> _H:
+    def register(handler: H) -> H:
         known = _registered.get(api_key)
         if known is not None and known.handler.__module__ != handler.__module__:
             raise AssertionError(f"API key {api_key} has two handlers: {known.handler} and {handler}")

@@ -18,7 +18,7 @@ import sys
 import threading
 from collections.abc import Callable, Coroutine
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import uvloop
 
@@ -33,7 +33,6 @@ from raylog.model.runtime.unexpected import reporting
 
 EXIT_ORPHANED = 72
 POLL_INTERVAL_S = 1.0
-T = TypeVar("T")
 EXIT_FENCED = 70
 EXIT_FAILED = 71
 EARLY_S = 15.0
@@ -99,7 +98,7 @@ class LoopThread:
         self._loop.call_soon_threadsafe(pong)
         return clock.monotonic() - self._pong_s < _PONG_S_MAX
 
-    async def call(self, work: Coroutine[Any, Any, T]) -> T:
+    async def call[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Run ``work`` on this loop and await its result from another loop."""
         with reporting("a call from another process failed"):
             return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, self._loop))

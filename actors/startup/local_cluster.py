@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from raylog.actors.nice_task import begin_in_thread
 from raylog.actors.process.lasting_errors import raise_reported_refusal
@@ -41,8 +41,6 @@ from raylog.model.settings.listener_keys import LISTENERS
 from raylog.model.settings.listener_settings import bind_addresses
 from raylog.model.settings.registry_settings import registry_address
 from raylog.storage.stores.store_url import local_folder
-
-T = TypeVar("T")
 
 _NODE_NAME = "local"
 """A fixed node name keeps the broker id stable. Ray's default, the node's address, changes with the network."""
@@ -161,7 +159,7 @@ class LocalCluster:
         check_processes()
         raise_reported_refusal(Path(self.config.run_dir))
 
-    def _while_ray_lives(self, work: Callable[[], T]) -> T:
+    def _while_ray_lives[T](self, work: Callable[[], T]) -> T:
         """Run a blocking Ray call, but raise RetryError as soon as an essential Ray process exits.
 
         Ray itself would keep retrying its GCS for minutes. This matters at shutdown, because tools such as systemd and
@@ -183,7 +181,7 @@ class LocalCluster:
                 from raylog.actors.launcher import close_roles
 
                 self._while_ray_lives(lambda: close_roles(step))
-        except (RetryError, ray.exceptions.RayError):  # A Ray call may fail before the exit is detected.
+        except RetryError, ray.exceptions.RayError:  # A Ray call may fail before the exit is detected.
             step("killing all processes")
             end_processes(lambda: all(map(_is_free, bind_addresses(self.config))))
         finally:
@@ -243,7 +241,7 @@ def _lock_folder(store: str) -> int:
     return lock
 
 
-def _result(doing: "Future[T]", check: Check) -> T:
+def _result[T](doing: "Future[T]", check: Check) -> T:
     """Wait for another thread's result, periodically calling ``check``, which can abort the wait by raising an
     error."""
     while not doing.done():

@@ -18,7 +18,7 @@ from contextlib import asynccontextmanager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
 from random import Random
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import trustme
 import uvloop
@@ -34,8 +34,6 @@ _CONSUMER_S: Final = 0.0005
 _WARM_UP: Final = Load(batch_kib=16, node_hz=10, settle_s=1.5, measured_s=1.5)
 """Lasts until the relay is in use."""
 _PATIENCE_S: Final = 60.0
-
-T = TypeVar("T")
 
 
 class _Clients:
@@ -55,7 +53,7 @@ class _Clients:
         """When each batch was sent and acknowledged, by partition and offset."""
         self._delivered: list[tuple[tuple[int, int], float]] = []
 
-    async def guarded(self, work: Coroutine[Any, Any, T]) -> T:
+    async def guarded[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Await ``work``, but raise the first error of any client."""
         self._failure = self._failure or asyncio.Future()
         task = asyncio.create_task(work)
@@ -233,7 +231,7 @@ def main(folder: Path) -> None:
     clients = _Clients(plan, folder)
     gc.disable()  # in real time, a collection would pause all clients
 
-    def run(work: Coroutine[Any, Any, T]) -> T:
+    def run[T](work: Coroutine[Any, Any, T]) -> T:
         gc.collect()
         with virtual_time.running_clock() if plan.is_virtual else nullcontext():
             result = loop.run_until_complete(clients.guarded(work))

@@ -98,10 +98,10 @@ class Counts(NamedTuple):
         return self.ring_writes + self.wal_writes + self.ring_reads + self.wal_reads + self.fence_reads
 
     @staticmethod
-    def total(parts: "Sequence[Counts]") -> "Counts":
+    def total(parts: Sequence[Counts]) -> Counts:
         return Counts(*map(sum, zip(*parts, strict=True)))
 
-    def since(self, earlier: "Counts") -> "Counts":
+    def since(self, earlier: Counts) -> Counts:
         return Counts(*(now - then for now, then in zip(self, earlier, strict=True)))
 
 

@@ -34,7 +34,7 @@ class Meter:
     def __init__(self, server: Server) -> None:
         self._server = server
 
-    def __enter__(self) -> "Meter":
+    def __enter__(self) -> Meter:
         self._before = self._server.role_seconds()
         self._begun, self._client_s = time.monotonic(), time.process_time()
         self._idle_s = _idle_s()

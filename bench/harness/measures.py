@@ -81,7 +81,7 @@ class Figure:
     better: str = "higher"
 
 
-Figures = Generator[Figure, None, None]
+Figures = Generator[Figure]
 """Yields one server's figures as they are measured. If a name repeats, the median is reported."""
 
 _SPARES_S = 15.0
@@ -410,7 +410,7 @@ class _CatchUpReader:
         )
         self._process: subprocess.Popen[str] | None = None
 
-    def __enter__(self) -> "_CatchUpReader":
+    def __enter__(self) -> _CatchUpReader:
         """Start the consumer, and wait until it has received its first records."""
         pipe = subprocess.PIPE
         self._process = subprocess.Popen(self._command, stdin=pipe, stdout=pipe, stderr=pipe, text=True, cwd=_ROOT)

@@ -37,7 +37,7 @@ class Results:
         self.units.setdefault(figure.name, figure)
         self.values.setdefault((server.name, figure.name), []).append(figure.value)
 
-    def include(self, others: "Results") -> None:
+    def include(self, others: Results) -> None:
         """Merge in another table's results. A figure that both have for a server keeps the values of both."""
         self.units |= others.units
         for key, values in others.values.items():

@@ -6,7 +6,6 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TypeVar
 
 import psutil
 
@@ -15,7 +14,6 @@ from raylog.lab.ports import free_port
 from raylog.lab.servers import kafka_server, server
 from raylog.lab.servers.server import ServerError as ServerError
 
-T = TypeVar("T")
 USER, PASSWORD = "bench", "mark"
 """The administrator of a secured server."""
 
@@ -56,7 +54,7 @@ class Server(server.Server):
         """Return the proportional set size (PSS) of a role's processes."""
         return sum(self._of_each(role, lambda process: process.memory_full_info().pss).values())
 
-    def _of_each(self, role: str, measure: Callable[[psutil.Process], T]) -> dict[int, T]:
+    def _of_each[T](self, role: str, measure: Callable[[psutil.Process], T]) -> dict[int, T]:
         found = {}
         for process in self.processes():
             with contextlib.suppress(psutil.NoSuchProcess):  # the process may have exited

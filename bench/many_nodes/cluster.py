@@ -6,7 +6,7 @@ from collections.abc import Callable, Coroutine, Iterable
 from dataclasses import dataclass, field, replace
 from functools import partial
 from random import Random
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from bench.many_nodes import wals
 from bench.many_nodes.cores import Core
@@ -40,8 +40,6 @@ _CALLBACK_CPU_S: Final = 0.0002
 """Gateways report this much CPU time for each callback. At the priced load, that is about what real ones use."""
 _BALANCERS: Final = {f"zone-{number}": HostPort(host=f"balancer-{number}", port=9092) for number in range(ZONES)}
 _WAIT_S_MAX: Final = 120.0
-
-T = TypeVar("T")
 
 
 @dataclass(slots=True)
@@ -226,13 +224,13 @@ async def until(holds: Callable[[], bool], failure: str) -> None:
     raise AssertionError(f"{failure} within {_WAIT_S_MAX:.0f} s of virtual time.")
 
 
-def simulate(setup: Setup, scenario: Callable[[Cluster], Coroutine[Any, Any, T]]) -> T:
+def simulate[T](setup: Setup, scenario: Callable[[Cluster], Coroutine[Any, Any, T]]) -> T:
     """Start a cluster, and return the scenario's result. Raises AssertionError if a role or a client has failed."""
     with forgotten(), wals.scaled_constants(setup.scale):
         return _run(Cluster(setup), scenario)
 
 
-def _run(cluster: Cluster, scenario: Callable[[Cluster], Coroutine[Any, Any, T]]) -> T:
+def _run[T](cluster: Cluster, scenario: Callable[[Cluster], Coroutine[Any, Any, T]]) -> T:
     with logging_to(cluster.trace):
         try:
             cluster.loop.run_until_complete(cluster.start())

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from math import inf
 from pathlib import Path
 from random import Random
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from bench.many_nodes.cores import Core
 from bench.many_nodes.meter import ROUND_TRIP_MS, Meter, zone_of
@@ -19,8 +19,6 @@ from tests.sim.loop import SimLoop
 
 BLOCK_BYTES: Final = 4096
 _WRITTEN_BYTES_S: Final = 1280e6
-
-T = TypeVar("T")
 
 
 class _Model(NamedTuple):
@@ -122,10 +120,10 @@ class ServerFiles:
         self._core.charge_relay_operation()
         return real_bytes
 
-    def _after_round_trip(self, work: Callable[[], T]) -> asyncio.Future[T]:
+    def _after_round_trip[T](self, work: Callable[[], T]) -> asyncio.Future[T]:
         return self._after(self._server.read_s(self._node, 0), work)
 
-    def _after(self, seconds: float, work: Callable[[], T]) -> asyncio.Future[T]:
+    def _after[T](self, seconds: float, work: Callable[[], T]) -> asyncio.Future[T]:
         future: asyncio.Future[T] = self._loop.create_future()
         at_s = self._server.after_pause(self._loop.time() + seconds)
         self._loop.call_at(at_s, lambda: future.cancelled() or future.set_result(work()), context=self._loop.world())

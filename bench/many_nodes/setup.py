@@ -12,7 +12,7 @@ Caches, buffers and other constants in the code do not shrink. A run with ``scal
 """
 
 from dataclasses import dataclass, fields, replace
-from typing import Final, TypeVar
+from typing import Final
 
 from raylog.costs import prices
 from raylog.model.errors import InvalidError
@@ -39,8 +39,6 @@ SCALED_LIMITS: Final = (
     "store.hedge_bytes_max",
     "store.leadership_bytes_max",
 )
-
-_Sizes = TypeVar("_Sizes", FlushPolicy, CompactionLimits, FileWalLimits, ZoneWalLimits, RelayLimits, StoreLimits)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -84,7 +82,7 @@ class Setup:
             raise InvalidError("Responses would copy such small batches, and not point into the WAL: lower --scale.")
 
     @classmethod
-    def of_size(cls, nodes: int) -> "Setup":
+    def of_size(cls, nodes: int) -> Setup:
         """Return a setup in which each node adds the same load. Small ones run for longer, to reduce their noise."""
         return cls(
             nodes=nodes,
@@ -115,7 +113,9 @@ class Setup:
     def broker_configs(self) -> dict[str, str]:
         return {"raylog.price.between.zones.gib": str(REGION.between_zones_gib * self.scale)}
 
-    def scaled(self, sizes: _Sizes) -> _Sizes:
+    def scaled[Sizes: (FlushPolicy, CompactionLimits, FileWalLimits, ZoneWalLimits, RelayLimits, StoreLimits)](
+        self, sizes: Sizes
+    ) -> Sizes:
         names = [each.name for each in fields(sizes) if "bytes" in each.name and getattr(sizes, each.name)]
         return replace(sizes, **{name: getattr(sizes, name) // self.scale for name in names})
 

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 from random import Random
-from typing import Final, TypeVar
+from typing import Final
 from unittest.mock import patch
 
 from bench.many_nodes.file_server import BLOCK_BYTES, FileServer
@@ -40,8 +40,6 @@ _OTHER_ZONE: Final = replace(
     ),
 )
 
-T = TypeVar("T")
-
 
 class Volume:
     """An ``Offload`` whose calls take as long as their writes. Bytes queue for the volume's throughput, and each sync
@@ -68,7 +66,7 @@ class Volume:
     def read_fence(self) -> None:
         """Take no time, because the page is cached."""
 
-    async def __call__(self, work: Callable[[], T], /) -> T:
+    async def __call__[T](self, work: Callable[[], T], /) -> T:
         self._call_ends_at_s = now_s = self._clock.monotonic()
         result = work()
         await asyncio.sleep(self._call_ends_at_s - now_s)

@@ -22,7 +22,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ProcessPoolExecutor
 from contextlib import contextmanager
 from tempfile import TemporaryDirectory
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import numpy as np
 import pyarrow as pa
@@ -42,7 +42,6 @@ from raylog.tables.topic_tables import TopicTables
 from raylog.tables.upserts.parquet import FILE_ROWS
 from tests.harness.tables import OWNER, duckdb_with_iceberg
 
-T = TypeVar("T")
 _UPDATES: Final = 20_000
 _MEASURED_COMMITS: Final = 10
 _LARGE_EVERY: Final = 50
@@ -73,7 +72,7 @@ def large_upserts(scale: float) -> frame.Table:
 
 
 def _measure(
-    orders: "_Orders", bucket: Bucket, label: str, updates: int = _UPDATES, commits: int = _MEASURED_COMMITS
+    orders: _Orders, bucket: Bucket, label: str, updates: int = _UPDATES, commits: int = _MEASURED_COMMITS
 ) -> list[str]:
     costs = []
     with bucket.slow():
@@ -91,7 +90,7 @@ class _Processes:
     width = 2
     peak_bytes = 0
 
-    def start(self, work: Callable[[], T]) -> "Future[T]":
+    def start[T](self, work: Callable[[], T]) -> Future[T]:
         # The child of a fork server does not inherit this process's peak.
         with ProcessPoolExecutor(1, multiprocessing.get_context("forkserver")) as pool:
             done = pool.submit(work)

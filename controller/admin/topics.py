@@ -9,7 +9,7 @@ replica assignments are only stored (``ReplicasAssigned``), and gateways report 
 """
 
 from collections.abc import Mapping, Sequence
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from kio.schema.errors import ErrorCode
 
@@ -38,7 +38,6 @@ from raylog.model.settings.topic_config import WAL, topic_name_fault
 from raylog.model.standby import PRIMARY_LINK, READ_ONLY
 
 Replicas = tuple[BrokerId, ...]
-R = TypeVar("R")
 METADATA_LOG_NAME = "__cluster_metadata"
 """Kafka's name for its metadata log, which clients may not use for a topic."""
 _PARTITION_COUNT_SETTING = {
@@ -104,7 +103,7 @@ def _refused(what: str) -> Refused:
     return Refused(ErrorCode.invalid_replica_assignment, f"The manual partition assignment includes {what}.")
 
 
-class Decision(NamedTuple, Generic[R]):
+class Decision[R](NamedTuple):
     records: tuple[Record, ...]
     result: R
 

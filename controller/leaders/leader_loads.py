@@ -189,7 +189,7 @@ class LeaderLoads:
     def has_cooldowns(self) -> bool:
         return bool(self._moved_s)
 
-    def snapshot(self) -> "LoadSnapshot":
+    def snapshot(self) -> LoadSnapshot:
         """Return a copy of the partitions' loads and move cooldowns, which the balancer's planning thread can read
         safely."""
         return LoadSnapshot(

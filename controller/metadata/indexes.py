@@ -3,14 +3,10 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
 from enum import Enum, auto
-from typing import Generic, TypeVar
 
 from raylog.controller.metadata.entities import PartitionState, TopicState
 from raylog.model.ids import LeaderId, TopicId, TopicPartition
 from raylog.model.settings.topic_config import has_table, wants_dedicated_leaders
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 
 class Trait(Enum):
@@ -29,7 +25,7 @@ def collision_key(name: str) -> str:
 
 
 @dataclass(slots=True)
-class Multimap(Generic[K, V]):
+class Multimap[K, V]:
     """Maps each key to its members, in the order of their arrival, and counts how often each member was added."""
 
     groups: dict[K, dict[V, int]] = field(default_factory=dict)
@@ -51,7 +47,7 @@ class Multimap(Generic[K, V]):
         else:
             del self.groups[key]
 
-    def copy(self) -> "Multimap[K, V]":
+    def copy(self) -> Multimap[K, V]:
         return Multimap({key: members.copy() for key, members in self.groups.items()}, self.total)
 
 
@@ -78,7 +74,7 @@ class Indexes:
     linked: Multimap[str, TopicId] = field(default_factory=Multimap)
     followed: Multimap[str, TopicId] = field(default_factory=Multimap)
 
-    def copy(self) -> "Indexes":
+    def copy(self) -> Indexes:
         return Indexes(*(getattr(self, each.name).copy() for each in fields(self)))
 
     def topic_changed(self, before: TopicState | None, after: TopicState | None) -> None:

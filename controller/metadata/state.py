@@ -7,7 +7,7 @@ validate each change beforehand against the state to which its record will be ap
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, fields, replace
 from functools import lru_cache
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from raylog.controller.metadata import records
 from raylog.controller.metadata.changes import SECTIONS, MetadataChanges
@@ -26,8 +26,6 @@ from raylog.model.routing import BrokerEndpoint, LeaderEndpoint
 from raylog.model.security import ScramCredential
 from raylog.model.settings.broker_config_keys import is_acted_on
 
-K = TypeVar("K")
-V = TypeVar("V")
 _NO_LEADERS: frozenset[LeaderId] = frozenset()
 
 
@@ -80,7 +78,7 @@ class MetadataState:
     next_producer_id: int = 0
     _indexes: Indexes = field(default_factory=Indexes)
 
-    def copy(self) -> "MetadataState":
+    def copy(self) -> MetadataState:
         """Return an independent copy of the state."""
         copied = MetadataState()
         for each in fields(self):
@@ -479,7 +477,7 @@ def _adopted(
     return PartitionState(leader_id=leader_id, epoch_base=epoch_base, moving_to=moving_to, replicas=replicas)
 
 
-def _put(values: dict[K, V], key: K, value: V | None) -> None:
+def _put[K, V](values: dict[K, V], key: K, value: V | None) -> None:
     """Set a value and move it to the end of the dict, or delete the key if the value is None."""
     values.pop(key, None)
     if value is not None:

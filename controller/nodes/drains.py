@@ -180,7 +180,7 @@ def _class_elsewhere(state: MetadataState, nodes: Sequence[Node], leaver: Leader
     return wal_class if can_be_placed(wal_class, nodes) else leaver.wal_class
 
 
-def _needs_targets(state: MetadataState, leaver: LeaderState, leaving: set[str], targets: "_Targets") -> bool:
+def _needs_targets(state: MetadataState, leaver: LeaderState, leaving: set[str], targets: _Targets) -> bool:
     """Return whether ``_next_leader`` may find a target for any partition that keeps its WAL class, without visiting
     the partitions. A drain is checked after every change of the metadata, and usually only waits for its moves."""
     return can_be_placed(leaver.wal_class, targets.nodes) and (
@@ -193,7 +193,7 @@ def _needs_targets(state: MetadataState, leaver: LeaderState, leaving: set[str],
 
 
 def _next_leader(
-    state: MetadataState, leaver: LeaderState, partition: TopicPartition, leaving: set[str], targets: "_Targets"
+    state: MetadataState, leaver: LeaderState, partition: TopicPartition, leaving: set[str], targets: _Targets
 ) -> LeaderId | None:
     """Choose the leader to which a partition on a draining node should move. Returns None if the partition already has
     a suitable target or cannot move now."""

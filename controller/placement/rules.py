@@ -26,7 +26,7 @@ class ClusterRules:
     """The live nodes. Empty if nodes are not tracked, in which case leaders run anywhere."""
 
     @classmethod
-    def checked(cls, limits: ControllerLimits, **settings: Any) -> "ClusterRules":
+    def checked(cls, limits: ControllerLimits, **settings: Any) -> ClusterRules:
         """Build validated rules from these settings. Raises InvalidError if the default WAL class does not exist or a
         broker setting is invalid."""
         rules = cls(topic_partitions_max=limits.topic_partitions_max, **settings)

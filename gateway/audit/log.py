@@ -8,7 +8,7 @@ changes cannot crowd out the results of earlier ones. A full queue of rate-limit
 """
 
 from collections.abc import Awaitable, Callable, Sequence, Set
-from typing import Final, TypeVar
+from typing import Final
 
 from kio.schema.errors import ErrorCode
 
@@ -30,7 +30,6 @@ from raylog.model.runtime.logs import LineLimit, RoleLogger, fields
 from raylog.protocol.batches.records import Record
 from raylog.protocol.wire import api_name
 
-T = TypeVar("T")
 UNKNOWN: Final = Outcome("unknown")
 _NOT_STARTED: Final = Outcome("failure", ("REQUEST_TIMED_OUT",), {"reason": "The audit log was unavailable."})
 _DROPPED_LINES: Final = 1000
@@ -119,7 +118,7 @@ class AuditLog:
 
     # Changes
 
-    async def change(
+    async def change[T](
         self,
         origin: Fields,
         targets: Sequence[Target],

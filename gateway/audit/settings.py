@@ -77,7 +77,7 @@ def config_target(resource: Any) -> Target:
 def _arguments(text: str | None) -> Fields | str:
     try:
         arguments = json.loads(text or "{}")
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return REDACTED
     if not isinstance(arguments, dict):
         return REDACTED

@@ -1,9 +1,8 @@
 """Divides a bounded amount of memory between the sources of audit events, so that a flood displaces only itself."""
 
 from collections.abc import Hashable
-from typing import Any, Generic, TypeVar
+from typing import Any
 
-Key = TypeVar("Key", bound=Hashable)
 Source = tuple[Hashable, ...]
 """Where an event comes from, from general to specific, such as its principal and then its host."""
 
@@ -20,7 +19,7 @@ class _Branch:
         """The children's names, grouped so that the largest child is found in constant time."""
         self.count_max = 0
 
-    def change(self, name: Hashable, step: int) -> "_Branch":
+    def change(self, name: Hashable, step: int) -> _Branch:
         """Add 1 or -1 to a child's count, and return the child."""
         child = self.children.pop(name, None) or _Branch()
         if child.count:
@@ -36,7 +35,7 @@ class _Branch:
         return child
 
 
-class Shares(Generic[Key]):
+class Shares[Key: Hashable]:
     """Tracks the sizes and sources of a collection's entries, and chooses the entries to evict.
 
     At each level, it evicts from the source with the most entries. So a source loses nothing while another has more.

@@ -270,7 +270,7 @@ class TokenValidator:
             try:
                 if jws.validate_compact(signed, key, registry=_REGISTRY):
                     return
-            except (JoseError, ValueError):
+            except JoseError, ValueError:
                 continue  # the key is for another curve or algorithm
         raise InvalidError(_FORGED)
 

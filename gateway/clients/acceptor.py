@@ -78,7 +78,7 @@ class Acceptor:
     def _accept(self) -> None:
         try:
             connection, address = self._listening.accept()
-        except (BlockingIOError, ConnectionError):
+        except BlockingIOError, ConnectionError:
             return
         except OSError as error:
             self._on_refused("unknown", f"cannot accept connections: {error}")

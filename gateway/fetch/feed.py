@@ -50,7 +50,7 @@ _NEVER: Final = float("inf")
 class _Arrival:
     """A response, which counts with its whole size until the tails drop its batches."""
 
-    def __init__(self, feed: "Feed", updates: list[Update], size_bytes: int) -> None:
+    def __init__(self, feed: Feed, updates: list[Update], size_bytes: int) -> None:
         self.feed = feed
         self.updates = updates
         self.size_bytes = size_bytes + _PIECE_BYTES * len(updates)
@@ -75,13 +75,13 @@ class Feeds:
         self._round = Round(sources.pace, self._apply_due, gap_s=lambda: self._gap_s)
         sources.peers.serve(Kind.FEED, self._pass_on)
 
-    def of(self, leader_id: LeaderId) -> "Feed":
+    def of(self, leader_id: LeaderId) -> Feed:
         feed = self._feeds.get(leader_id)
         if feed is None:
             feed = self._feeds[leader_id] = Feed(self, leader_id)
         return feed
 
-    def apply_in_round(self, feed: "Feed", gap_s_max: float) -> None:
+    def apply_in_round(self, feed: Feed, gap_s_max: float) -> None:
         if gap_s_max and (gap_s := self.sources.pace.wanted_gap_s()):
             self._due[feed], self._gap_s = None, min(gap_s, gap_s_max)
             self._round.request()
@@ -255,7 +255,7 @@ class Feed:
                 self._immediate = self._send(0)
             if self._standing is None and self._responses:
                 self._standing = self._send(self._wait_ms)
-        except (StaleRouteError, RetryError):
+        except StaleRouteError, RetryError:
             self._fail()
 
     def _subscribe(self, source: Source) -> Source:

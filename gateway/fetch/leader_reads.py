@@ -216,7 +216,7 @@ class LeaderReads:
         self._context.router.check_liveness(self._leader_id, Lane.FETCH)
         self._fail(ErrorCode.request_timed_out)
 
-    def add_found(self, found: dict[Subscribed, "LeaderReads"]) -> None:
+    def add_found(self, found: dict[Subscribed, LeaderReads]) -> None:
         for entry in self._found:
             found[entry] = self
 

@@ -301,7 +301,7 @@ def _narrowed(cache: BlockCache, wanted: list[ObjectRange], bounds: Bounds) -> l
         return None
     try:
         given, is_cut_short = select_batches(_headers_in(file), bounds)
-    except (OSError, CorruptError, _ManyBatchesError):
+    except OSError, CorruptError, _ManyBatchesError:
         return None  # fall back to reading the range, which reports any real error
     narrowed = []
     left_bytes = bounds.limit_bytes

@@ -77,7 +77,7 @@ class ShareCursor:
                 return
 
     @staticmethod
-    async def wait_for_release(readings: Collection["ShareCursor"], timeout_s: float) -> None:
+    async def wait_for_release(readings: Collection[ShareCursor], timeout_s: float) -> None:
         """Wait until another share group member stops reading one of the partitions in ``readings``, or time out.
 
         The caller must still lock the partition with ``take``, which may fail.

@@ -5,7 +5,7 @@ The gateway validates the structure of a request. The controller validates the v
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from kio.schema.errors import ErrorCode
 
@@ -46,7 +46,6 @@ from raylog.protocol.messages import response_types
 from raylog.protocol.values import NO_THROTTLE, i8
 from raylog.protocol.writer import Written, entity_writer
 
-T = TypeVar("T")
 Resource = tuple[int, str]
 """The resource's type and name, as the client gave them."""
 
@@ -148,7 +147,7 @@ def _is_applied(table: RoutingTable, resource: Resource, changes: _Changes) -> b
     return all(own.get(change.key) == (None if change.op == DELETE else change.value) for change in checked)
 
 
-def _result_entries(make: Callable[..., T], results: Mapping[Resource, _Outcome]) -> tuple[T, ...]:
+def _result_entries[T](make: Callable[..., T], results: Mapping[Resource, _Outcome]) -> tuple[T, ...]:
     """Convert the results into the entries of an AlterConfigs or IncrementalAlterConfigs response."""
     return tuple(
         make(error_code=code, error_message=message, resource_type=i8(kind), resource_name=name)

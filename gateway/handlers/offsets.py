@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import nullcontext
 from dataclasses import replace
 from itertools import repeat
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from kio.schema.errors import ErrorCode
 
@@ -57,7 +57,6 @@ from raylog.protocol.values import NO_THROTTLE, i32, i64, to_ms, topic_name
 from raylog.protocol.wire import read_response
 from raylog.storage.in_parallel import in_parallel
 
-_Commit = TypeVar("_Commit", OffsetCommitRequest, TxnOffsetCommitRequest)
 _FIRST_VERSION_WITH_TOPIC_IDS: Final = 10
 _FIRST_VERSION_WITH_ERROR: Final = 2
 _FIRST_VERSION_WITH_LAGS: Final = 1
@@ -69,7 +68,9 @@ _CORRELATION_ID_BYTES: Final = 4
 
 @handles(OffsetCommitRequest, 2, 10)
 @handles(TxnOffsetCommitRequest, 0, 6)
-async def commit(context: RequestContext, request: _Commit) -> Response:
+async def commit[Commit: (OffsetCommitRequest, TxnOffsetCommitRequest)](
+    context: RequestContext, request: Commit
+) -> Response:
     """Commit a group's offsets.
 
     Offsets of unknown topics and partitions are rejected here. The others go to the coordinator with their topic id.
@@ -114,7 +115,9 @@ async def _commit_whole(context: RequestContext, request: OffsetCommitRequest, n
     return commit_response(request, [part.error_code for topic in response.topics for part in topic.partitions])
 
 
-async def _commit_parts(context: RequestContext, request: _Commit) -> OffsetCommitResponse | TxnOffsetCommitResponse:
+async def _commit_parts[Commit: (OffsetCommitRequest, TxnOffsetCommitRequest)](
+    context: RequestContext, request: Commit
+) -> OffsetCommitResponse | TxnOffsetCommitResponse:
     codes: list[ErrorCode | None] = []
     """The error code for each partition of the request, or None if the coordinator decides it."""
     known = []

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from dataclasses import replace
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from uuid import UUID
 
 from kio.schema.errors import ErrorCode
@@ -22,11 +22,10 @@ from raylog.protocol.refusals import item_type, refusal
 from raylog.protocol.timeouts import leader_timeout_ms
 from raylog.protocol.values import NO_THROTTLE, ms, to_ms
 
-R = TypeVar("R")
-_Request = TypeVar("_Request", OffsetForLeaderEpochRequest, DeleteRecordsRequest)
 
-
-async def _scatter(context: RequestContext, request: _Request, response_type: Callable[..., R], timeout_s: float) -> R:
+async def _scatter[Request: (OffsetForLeaderEpochRequest, DeleteRecordsRequest), R](
+    context: RequestContext, request: Request, response_type: Callable[..., R], timeout_s: float
+) -> R:
     """Split a request among its partitions' leaders, and merge their responses.
 
     A partition without a response from its leader gets a retriable error (UNKNOWN_TOPIC_OR_PARTITION,

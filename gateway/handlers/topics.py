@@ -6,7 +6,7 @@ Each response waits until this gateway's routing table reflects the change, so t
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from kio.schema.errors import ErrorCode
 
@@ -33,7 +33,6 @@ from raylog.protocol.kafka.topics import (
 )
 from raylog.protocol.values import NO_THROTTLE, i8, i16, i32, to_ms, topic_name
 
-T = TypeVar("T")
 _REPEATED: Final = "The topic appears more than once in the request."
 _STRICT_SINCE: Final = {19: 6, 20: 5, 37: 3}
 """The first version of each API whose clients know THROTTLING_QUOTA_EXCEEDED (KIP-599)."""
@@ -77,7 +76,7 @@ def _new_topic(context: RequestContext, topic: CreatableTopic) -> NewTopic:
     )
 
 
-def _repeated(items: Iterable[T]) -> set[T]:
+def _repeated[T](items: Iterable[T]) -> set[T]:
     return {item for item, count in Counter(items).items() if count > 1}
 
 

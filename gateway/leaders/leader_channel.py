@@ -171,7 +171,7 @@ class LeaderChannel(RelayingProtocol):
     def is_open(self) -> bool:
         return self._not_yet_sent is None and not self.is_closed
 
-    def at(self, unix_path: str) -> "LeaderChannel":
+    def at(self, unix_path: str) -> LeaderChannel:
         """Act as asyncio's protocol factory: record the Unix socket path being tried, and return this channel."""
         self.unix_path = unix_path
         return self

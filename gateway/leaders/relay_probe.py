@@ -8,7 +8,7 @@ import errno
 import hashlib
 import re
 from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from raylog.model.errors import InvalidError
 from raylog.model.relay_reports import PROBE_BYTES, RelayProblem
@@ -20,8 +20,6 @@ _STEP: Final = re.compile(r"(write|read|remove):([0-9a-f]{32})")
 _SILENT_S: Final = 5.0
 _SAMPLES_MAX: Final = 20
 _SAMPLING_S_MAX: Final = 1.0
-
-_T = TypeVar("_T")
 
 
 class RelayProbe:
@@ -63,7 +61,7 @@ class RelayProbe:
             seconds.append(self._clock.monotonic() - started_s)
         return seconds
 
-    async def _call(self, operation: Callable[..., asyncio.Future[_T]], *arguments: object) -> _T:
+    async def _call[T](self, operation: Callable[..., asyncio.Future[T]], *arguments: object) -> T:
         """Run one operation at a time, so that repeated probes of a silent server occupy only one thread."""
         while self._latest is not None and not self._latest.done():
             await asyncio.wait([self._latest])

@@ -191,7 +191,7 @@ class NodeUploads:
         try:
             response = await self._ask(writer, Kind.PART, messages.encode_part(joined.tick, self._index, batches))
             return messages.decode_locations(response, len(batches))
-        except (RetryError, CorruptError):
+        except RetryError, CorruptError:
             self._note_failure(joined)
         if not batches:
             return []

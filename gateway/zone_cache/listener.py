@@ -27,7 +27,7 @@ another peer: gateways may disagree about a key's owner, and would forward the r
 
 
 class _PeerConnection(FrameProtocol):
-    def __init__(self, listener: "PeerListener") -> None:
+    def __init__(self, listener: PeerListener) -> None:
         super().__init__(max_frame_bytes=FRAME_BYTES_MAX)
         self._listener = listener
         self.tasks: dict[asyncio.Future[Sequence[Buffer]], Frame] = {}

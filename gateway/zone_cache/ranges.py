@@ -48,7 +48,7 @@ class WantedRange(NamedTuple):
         number = self.position // PIECE_BYTES
         return f"{self.key}#{number}" if number else self.key
 
-    def split(self) -> Iterator["WantedRange"]:
+    def split(self) -> Iterator[WantedRange]:
         """Split the range at multiples of ``PIECE_BYTES``, because a different gateway may cache each part."""
         for number in blocks_of(self.position, self.size_bytes, PIECE_BYTES):
             start, end = max(self.position, number * PIECE_BYTES), min(self.end, (number + 1) * PIECE_BYTES)

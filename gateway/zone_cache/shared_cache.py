@@ -180,7 +180,7 @@ class SharedCache(BlockCache):
         del self._requests[response]
         try:
             data = decode_response(response.result(), [asked.wanted for asked in batch])
-        except (RetryError, CorruptError):
+        except RetryError, CorruptError:
             data = [None] * len(batch)
         self._metrics.peer_read_bytes.inc(sum(len(view) for view in data if view is not None))
         asks_successor = self._peers.has_failed(owner) and self._clock.monotonic() < deadline_s

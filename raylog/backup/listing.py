@@ -17,9 +17,9 @@ class _Columns:
     folder: str
     base: int
     """The part of the objects' numbers that exceeds 64 bits, as a key's 20 digits may."""
-    numbers: "array[int]" = field(default_factory=partial(array, "Q"))
-    sizes: "array[int]" = field(default_factory=partial(array, "q"))
-    modified_ms: "array[int]" = field(default_factory=partial(array, "q"))
+    numbers: array[int] = field(default_factory=partial(array, "Q"))
+    sizes: array[int] = field(default_factory=partial(array, "q"))
+    modified_ms: array[int] = field(default_factory=partial(array, "q"))
 
 
 class Listing:

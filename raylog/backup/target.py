@@ -56,7 +56,7 @@ class Target:
         """The leaders whose unflushed records may be missing from the copy."""
 
     @classmethod
-    async def open(cls, store: ObjectStore, source: ObjectStore, cluster_id: str) -> "Target":
+    async def open(cls, store: ObjectStore, source: ObjectStore, cluster_id: str) -> Target:
         """Open ``store`` as the destination for a backup of ``source``, and load the record of any earlier backup
         there. ``cluster_id`` is the source's cluster id, or empty if that is unreadable."""
         origin = (await read_identity(source)).ref(source)

@@ -198,7 +198,7 @@ async def hold_snapshot(
         source = Source(moment, clock=clock, rng=rng, limits=limits.log)
         try:
             await _read_logs(parent, moment, source, is_past=at_ms is not None)
-        except (InvalidError, CorruptError):
+        except InvalidError, CorruptError:
             await _check_hold_exists(parent, begun)  # if the hold has expired, missing objects are no sign of damage
             raise
         unsure = present.unsure(source.metadata)

@@ -2,7 +2,7 @@
 bucket. Each update reads only the records appended since the previous update."""
 
 from collections.abc import Iterator, Sequence
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from raylog.bucket.open_transactions import coordinator_records
 from raylog.coordination.effects import Place
@@ -17,9 +17,6 @@ from raylog.storage.stores.object_store import ObjectStore
 
 class Replayable(Protocol):
     def replay(self, key: bytes, value: bytes | None) -> None: ...
-
-
-S = TypeVar("S", bound=Replayable)
 
 
 class Transactions:
@@ -37,7 +34,7 @@ class Transactions:
             self.by_id[transactional_id] = records.decode_value(value)
 
 
-class CoordinatorLogs(Generic[S]):
+class CoordinatorLogs[S: Replayable]:
     """Rebuilds coordinator state from the bucket, by incrementally replaying each partition of ``__consumer_offsets``
     or ``__transaction_state``."""
 

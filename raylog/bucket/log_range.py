@@ -47,7 +47,7 @@ class LogRange:
         offsets = min(self.end_offset, root.last_offset + 1) - max(self.start_offset, root.first_offset)
         return self.piece.size_bytes + -(-root.size_bytes * offsets // (root.last_offset + 1 - root.first_offset))
 
-    def between(self, start_offset: int, end_offset: int) -> "LogRange":
+    def between(self, start_offset: int, end_offset: int) -> LogRange:
         """Return the intersection of this range with the given offsets."""
         rows = tuple(
             row for row in self.piece.rows if row.first_offset < end_offset and row.last_offset >= start_offset
@@ -62,14 +62,14 @@ class LogRange:
             sealed=_if_overlapping(self.sealed, start_offset, end_offset),
         )
 
-    def separated(self) -> list["LogRange"]:
+    def separated(self) -> list[LogRange]:
         """Divide the range into consecutive ones, each of which has either open rows or sealed rows."""
         if (root := self.sealed) is None:
             return [self]
         bounds = self.start_offset, root.first_offset, root.last_offset + 1, self.end_offset
         return [at for at in starmap(self.between, pairwise(bounds)) if at.start_offset < at.end_offset]
 
-    def part(self, rows: tuple[IndexEntry, ...]) -> "LogRange":
+    def part(self, rows: tuple[IndexEntry, ...]) -> LogRange:
         """Return the part of this offset range that is stored in ``rows``, a consecutive slice of its runs. The result
         never extends beyond this range, even if the first or last run does."""
         is_first, is_last = rows[0] == self.piece.rows[0], rows[-1] == self.piece.rows[-1]

@@ -36,7 +36,7 @@ async def read_past(store: ObjectStore, source: Source) -> bool:
     try:
         await source.refresh()
         await in_parallel(lambda log: slot_of_log(store, *log), log_ends(source), concurrency=_LOG_CONCURRENCY)
-    except (InvalidError, MissingHandoverError, NotFoundError):
+    except InvalidError, MissingHandoverError, NotFoundError:
         return False
     return True
 

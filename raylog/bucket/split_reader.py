@@ -39,7 +39,7 @@ class SplitReader:
         self._rng = rng
         self._limits = limits
 
-    async def tables(self, split: Split, columns: Collection[str] | None = None) -> AsyncGenerator[pa.Table, None]:
+    async def tables(self, split: Split, columns: Collection[str] | None = None) -> AsyncGenerator[pa.Table]:
         """Read the offset ranges in ``split`` from the bucket, and yield their records as Arrow tables. ``columns``
         selects from ``record_table.SCHEMA``, and defaults to all. Raises the same errors as ``batches``."""
         from raylog.bucket.record_table import SCHEMA, record_tables  # needs NumPy, which only extras install
@@ -51,7 +51,7 @@ class SplitReader:
             while (table := await loop.run_in_executor(None, next, tables, None)) is not None:
                 yield table
 
-    async def batches(self, split: Split) -> AsyncGenerator[tuple[LogRange, Sequence[bytes]], None]:
+    async def batches(self, split: Split) -> AsyncGenerator[tuple[LogRange, Sequence[bytes]]]:
         """Read the offset ranges in ``split`` from the bucket, and yield each with its raw Kafka batches. Whole runs
         are read, so the batches may extend beyond the range.
 
@@ -62,7 +62,7 @@ class SplitReader:
             for each in portion:
                 yield each
 
-    async def _portions(self, split: Split) -> AsyncGenerator[_Portion, None]:
+    async def _portions(self, split: Split) -> AsyncGenerator[_Portion]:
         """Read the offset ranges in ``split`` in portions of limited size, and yield each portion as (range, batches)
         pairs. The next portion is prefetched while the caller processes the current one."""
         reading: deque[asyncio.Task[_Portion]] = deque()
@@ -80,7 +80,7 @@ class SplitReader:
                 task.cancel()
             await wait_and_discard(reading)
 
-    async def _located(self, ranges: Iterable[LogRange], size_bytes: int) -> AsyncGenerator[Split, None]:
+    async def _located(self, ranges: Iterable[LogRange], size_bytes: int) -> AsyncGenerator[Split]:
         """Divide the ranges into portions of about ``size_bytes`` that list all their rows. Index pages are read as
         they are reached."""
         waiting = deque(at for whole in ranges for at in whole.separated())

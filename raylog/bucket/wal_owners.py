@@ -9,7 +9,7 @@ import shutil
 from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import NamedTuple, TypeVar, assert_never
+from typing import NamedTuple, assert_never
 
 from raylog.bucket.source import Source
 from raylog.controller.metadata.state import MetadataState
@@ -42,8 +42,6 @@ from raylog.storage.wals.wal_class import (
 from raylog.storage.wals.wal_disk import FENCE_NAME, PosixDisk
 from raylog.storage.wals.wal_locations import BucketLocation, DiskLocation, epoch_prefix, known_leaders
 from raylog.storage.wals.wal_owner import Claimant, ForeignWalError, Ownership, WalLocation, WalOwner
-
-T = TypeVar("T")
 
 _CHECKS_MAX = 16
 _LOG = role_logger("wal")
@@ -264,7 +262,7 @@ def _folder_location(name: str, mount: Path, leader_id: LeaderId) -> DiskLocatio
     return DiskLocation(name, PosixDisk(mount, leader_folder(leader_id)), leader_id, _inline)
 
 
-async def _inline(work: Callable[[], T]) -> T:
+async def _inline[T](work: Callable[[], T]) -> T:
     """Call a blocking function directly instead of on a thread. This blocks the event loop, which is acceptable because
     a CLI command has nothing else to do while it waits for the disk."""
     return work()

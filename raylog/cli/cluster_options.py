@@ -218,7 +218,7 @@ def with_settings(command: Command) -> Command:
 
 
 @contextmanager
-def joined(address: str, *, outlives_head: bool = False) -> Iterator["JoinedCluster"]:
+def joined(address: str, *, outlives_head: bool = False) -> Iterator[JoinedCluster]:
     """Connect to Raylog on a Ray cluster. Leaving the context disconnects without stopping Raylog.
 
     If Ray's head is lost meanwhile, the command fails, unless it ``outlives_head``.

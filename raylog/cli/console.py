@@ -103,7 +103,7 @@ def console(
     run_and_exit(serve(served, bound, _interrupted))
 
 
-def reserve_address(config: ClusterConfig) -> "socket | None":
+def reserve_address(config: ClusterConfig) -> socket | None:
     """Bind and return the socket for the web console of ``raylog serve``, before the cluster starts.
 
     Returns None if the console is disabled, or if the cluster requires a client certificate, which the console lacks.
@@ -123,8 +123,8 @@ def reserve_address(config: ClusterConfig) -> "socket | None":
 
 
 def open_console(
-    bound: "socket", config: ClusterConfig, bootstrap: str, clock: Clock, *, is_alone: bool
-) -> "ConsoleLauncher":
+    bound: socket, config: ClusterConfig, bootstrap: str, clock: Clock, *, is_alone: bool
+) -> ConsoleLauncher:
     """Make the web console available on the socket ``bound``. Call this once the cluster is serving.
 
     The returned launcher starts the console's process when a browser first connects. ``is_alone`` means that the whole

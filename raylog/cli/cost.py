@@ -32,7 +32,7 @@ def _compression(text: str | float) -> float:
     before, is_ratio, after = str(text).partition(":")
     try:
         return float(after) / float(before) if is_ratio else float(before)
-    except (ValueError, ZeroDivisionError):
+    except ValueError, ZeroDivisionError:
         raise typer.BadParameter(f"'{text}' is not a fraction or a ratio: write it as 0.25 or 4:1.") from None
 
 
@@ -265,7 +265,7 @@ def estimate(
 
 
 def _note_machines(
-    bills: list[Bill], load: Load, region: Region, prices: PriceFile, wal: "WalClass", setup: "Setup"
+    bills: list[Bill], load: Load, region: Region, prices: PriceFile, wal: WalClass, setup: Setup
 ) -> None:
     """Name Raylog's machines. If any system is priced on Arm, add the totals on x86, on which Raylog was measured."""
     from raylog.costs.needs import compare
@@ -280,7 +280,7 @@ def _note_machines(
             note(f"Totals with --arch x86: {totals}.")
 
 
-def _note_file_systems(own: Bill, load: Load, region: Region, wal: "WalClass", setup: "Setup") -> None:
+def _note_file_systems(own: Bill, load: Load, region: Region, wal: WalClass, setup: Setup) -> None:
     from raylog.costs.needs import cheapest
 
     if own.need.file_system is None:
@@ -301,7 +301,7 @@ def _commits_hz(text: str | None, consumers: int | None) -> float | None:
     raise InvalidError(f"'{text}' is not a rate for --commits: write the commits of all consumers as 500/s.")
 
 
-def _cold_rule(after: str | None, read_share: float, load: Load) -> "ColdRule | None":
+def _cold_rule(after: str | None, read_share: float, load: Load) -> ColdRule | None:
     from raylog.costs.cold import DAY_S, ColdRule
 
     if not 0 <= read_share <= 1:
@@ -407,7 +407,7 @@ def _rate(text: str, option: str) -> float:
     return bytes_s / (1 << 20)
 
 
-def _wal(text: str) -> "WalClass":
+def _wal(text: str) -> WalClass:
     from raylog.storage.wals.wal_class import parse_wal_class
 
     if text not in EXAMPLE_WAL_URLS and ":" not in text:

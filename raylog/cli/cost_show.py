@@ -150,7 +150,7 @@ def _sample_cluster(cluster: Cluster, urls: Sequence[str]) -> CounterSample:
     )
 
 
-def _costs_of_topics(cluster: Cluster, metadata: "ClusterMetadata") -> dict[str, Topic]:
+def _costs_of_topics(cluster: Cluster, metadata: ClusterMetadata) -> dict[str, Topic]:
 
     bounds = begin_and_end(cluster, led_partitions(metadata))
     sizes = stored_sizes(cluster, metadata)

@@ -219,7 +219,7 @@ def _json_in(text: str) -> Any:
     """Return the JSON value in a text, or None if it is not JSON."""
     try:
         return loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
 
 

@@ -80,7 +80,7 @@ def _serve_here(config: ClusterConfig, users: list[CredentialAlteration]) -> int
 
 
 def _until_interrupted(
-    cluster: "LocalCluster | JoinedCluster",
+    cluster: LocalCluster | JoinedCluster,
     wanted: ClusterConfig,
     start: Callable[[Step, Check], Served],
     *,
@@ -114,7 +114,7 @@ def _until_interrupted(
         announce(console, config, nodes, "  (Ctrl-C stops it)", page="" if door is None else door.url)
         while not interrupts.wait(_POLL_INTERVAL_S):
             cluster.check()
-    except (InterruptedStartError, SystemExit):
+    except InterruptedStartError, SystemExit:
         # During its startup, Ray turns SIGTERM into SystemExit.
         exit_code = interrupts.exit_code
     finally:

@@ -40,7 +40,7 @@ def describe_real_cluster(cluster: Cluster) -> RealCluster:
     return RealCluster(cluster_id=described.cluster_id, controller_id=controller_id, brokers=brokers)
 
 
-def broker_count(cluster: Cluster, metadata: "ClusterMetadata") -> int:
+def broker_count(cluster: Cluster, metadata: ClusterMetadata) -> int:
     """Return the number of brokers, including those hidden behind a load balancer.
 
     ``metadata`` normally lists them all. If it lists the load balancer instead, the controller is queried.

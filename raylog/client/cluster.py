@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from functools import cache, cached_property
 from itertools import islice
-from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from raylog.client.connection import CLIENT_ID, ClosedError, Servers, check_connection
 from raylog.client.properties import properties_of, without_values
@@ -28,8 +28,6 @@ if TYPE_CHECKING:
     from confluent_kafka import Consumer, KafkaError, Producer
     from confluent_kafka.admin import AdminClient, ClusterMetadata, DescribeClusterResult
 
-K = TypeVar("K")
-T = TypeVar("T")
 
 _REMEDIES: Mapping[str, str] = {
     "TOPIC_ALREADY_EXISTS": "Choose another name, or add --if-not-exists.",
@@ -66,7 +64,7 @@ class PassingError(RetryError):
     """A transient error: the request had no effect, and a retry is likely to succeed soon."""
 
 
-def retry_transient(
+def retry_transient[K, T](
     ask: Callable[[list[K]], Mapping[K, T | RaylogError]], about: Iterable[K], timeout_s: float
 ) -> dict[K, T | RaylogError]:
     """Run a request for several keys, such as topics or groups, and return each key's result or error.
@@ -87,7 +85,7 @@ def retry_transient(
     return found
 
 
-def or_raise(found: T | RaylogError) -> T:
+def or_raise[T](found: T | RaylogError) -> T:
     if isinstance(found, RaylogError):
         raise found
     return found
@@ -107,7 +105,7 @@ class Cluster(Servers):
     """Advice to append to error messages, by Kafka error name."""
 
     @classmethod
-    def of(cls, bootstrap: str, timeout_s: float, properties: list[str] | None) -> "Cluster":
+    def of(cls, bootstrap: str, timeout_s: float, properties: list[str] | None) -> Cluster:
         return cls(bootstrap=bootstrap, timeout_s=timeout_s, properties=properties_of(properties or (), "--property"))
 
     @property
@@ -119,12 +117,12 @@ class Cluster(Servers):
         return max(1.0, self.timeout_s / 4)
 
     @cached_property
-    def admin(self) -> "AdminClient":
+    def admin(self) -> AdminClient:
         """The admin client, which all threads share and which stays connected for this object's lifetime. It is not a
         dataclass field, so a copy (``replace``, ``pickle``) creates its own."""
         return cast("AdminClient", vars(self).setdefault("admin", self.new_admin()))  # another thread may be first
 
-    def new_admin(self) -> "AdminClient":
+    def new_admin(self) -> AdminClient:
         """Create an admin client with its own connections. The caller must keep it until its requests have finished.
 
         Use one for each change of topics or partitions. A mutation quota can pause its connection for minutes
@@ -135,19 +133,19 @@ class Cluster(Servers):
         with self.errors():
             return AdminClient(cast("dict[str, Any]", self._settings({})))
 
-    def producer(self, settings: Mapping[str, object]) -> "Producer":
+    def producer(self, settings: Mapping[str, object]) -> Producer:
         from confluent_kafka import Producer
 
         with self.errors():
             return Producer(self._settings(settings))
 
-    def consumer(self, settings: Mapping[str, object]) -> "Consumer":
+    def consumer(self, settings: Mapping[str, object]) -> Consumer:
         from confluent_kafka import Consumer
 
         with self.errors():
             return Consumer(self._settings(settings))
 
-    def metadata(self, topic: str | None = None, *, client: Any = None) -> "ClusterMetadata":
+    def metadata(self, topic: str | None = None, *, client: Any = None) -> ClusterMetadata:
         """Fetch the cluster's metadata with ``client``, or by default with the admin client. Raises InvalidError if
         ``topic`` is given and does not exist."""
         with self.errors():
@@ -157,7 +155,7 @@ class Cluster(Servers):
             raise no_topic(topic)
         return metadata
 
-    def describe(self) -> "DescribeClusterResult":
+    def describe(self) -> DescribeClusterResult:
         """Return the cluster's id, its controller, and its brokers with their zones."""
         asked: Future[DescribeClusterResult] = self.admin.describe_cluster(request_timeout=self.timeout_s)
         described = self.result(asked)
@@ -165,19 +163,19 @@ class Cluster(Servers):
         described.nodes = [node for node in described.nodes if node.id == BALANCER_BROKER_ID] or described.nodes
         return described
 
-    def each_broker(self, metadata: "ClusterMetadata") -> "list[Cluster]":
+    def each_broker(self, metadata: ClusterMetadata) -> list[Cluster]:
         """Return one ``Cluster`` per broker address, each of which sends its requests to that broker."""
         return [replace(self, bootstrap=address) for address in dict.fromkeys(addresses_of(metadata).values())]
 
-    def result(self, future: "Future[T]", what: str = "") -> T:
+    def result[T](self, future: Future[T], what: str = "") -> T:
         """Wait for an admin request's future, and return its result. A failure or timeout raises a RaylogError, whose
         message names the resource ``what``, such as ``Topic 'events'``."""
         with self.errors(what):
             return future.result(self.timeout_s + 5)
 
-    def request_each(
+    def request_each[K, T](
         self,
-        request: "Callable[[list[K]], Mapping[K, Future[T]]]",
+        request: Callable[[list[K]], Mapping[K, Future[T]]],
         about: Iterable[K],
         what: Callable[[K], str],
         *,
@@ -213,7 +211,7 @@ class Cluster(Servers):
                 size = None
         return found
 
-    def _results(self, futures: "Mapping[K, Future[T]]", what: Callable[[K], str]) -> dict[K, T | RaylogError]:
+    def _results[K, T](self, futures: Mapping[K, Future[T]], what: Callable[[K], str]) -> dict[K, T | RaylogError]:
         """Wait for each resource's result or error. Missing responses share one diagnosis, which needs a connection."""
         from confluent_kafka import KafkaException
 
@@ -230,7 +228,7 @@ class Cluster(Servers):
                 found[each] = error
         return found
 
-    def request_one(self, request: "Callable[[], Future[T]]", what: str = "") -> T:
+    def request_one[T](self, request: Callable[[], Future[T]], what: str = "") -> T:
         """Send a single admin request, retrying transient errors, and return its result or raise its error."""
         return or_raise(self.request_each(lambda _: {what: request()}, [what], lambda _: what)[what])
 
@@ -247,7 +245,7 @@ class Cluster(Servers):
         except (ValueError, TypeError) as error:
             raise InvalidError(f"{what or 'The request'} is not valid: {_sentence_end(str(error))}") from error
 
-    def translate_error(self, error: "KafkaError", what: str = "") -> RaylogError:
+    def translate_error(self, error: KafkaError, what: str = "") -> RaylogError:
         """Convert a librdkafka error into a RetryError if a retry may succeed, and otherwise into an InvalidError.
 
         ``what`` names the affected resource in the message, such as ``Topic 'events'``. After a timeout or connection
@@ -314,7 +312,7 @@ class Cluster(Servers):
         }
 
 
-def is_transient_error(error: "KafkaError") -> bool:
+def is_transient_error(error: KafkaError) -> bool:
     """Return whether the request had no effect because a leader or coordinator is starting or moving."""
     from confluent_kafka import KafkaError
 
@@ -334,7 +332,7 @@ def is_transient_error(error: "KafkaError") -> bool:
     )
 
 
-def _is_retriable(error: "KafkaError") -> bool:
+def _is_retriable(error: KafkaError) -> bool:
     """Return whether the Kafka protocol defines the error as retriable. librdkafka's ``retriable`` covers only
     transactions."""
     from kio.schema.errors import ErrorCode
@@ -342,7 +340,7 @@ def _is_retriable(error: "KafkaError") -> bool:
     return any(code.value == error.code() and code.retriable for code in ErrorCode)
 
 
-def addresses_of(metadata: "ClusterMetadata") -> dict[int, str]:
+def addresses_of(metadata: ClusterMetadata) -> dict[int, str]:
     """Return the address of each broker, by broker id."""
     brokers: dict[int, Any] = metadata.brokers
     return {number: str(HostPort(host=broker.host, port=broker.port)) for number, broker in brokers.items()}
@@ -377,7 +375,7 @@ def pairs_of(texts: list[str] | None, option: str) -> dict[str, str]:
     return pairs
 
 
-def _is_missing_response(error: "KafkaError") -> bool:
+def _is_missing_response(error: KafkaError) -> bool:
     from confluent_kafka import KafkaError
 
     return error.code() in (

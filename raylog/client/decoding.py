@@ -95,12 +95,12 @@ class RecordDecoder:
             self._on_failure(error)
 
     @cached_property
-    def _schemas(self) -> "SchemasTopic":
+    def _schemas(self) -> SchemasTopic:
         from raylog.client.schemas import SchemasTopic
 
         return SchemasTopic(self._servers)
 
-    def _registry(self, part: Part) -> "SchemaRegistry":
+    def _registry(self, part: Part) -> SchemaRegistry:
         from raylog.registry.sources import StoredSchemas
         from raylog.values.schema_registry import SchemaRegistry
 

@@ -46,7 +46,7 @@ class FetchedMessage:
     _offset: int
     _key: bytes | None = None
     _value: bytes | None = None
-    _event: "KafkaError | None" = None
+    _event: KafkaError | None = None
 
     def topic(self) -> str:
         return self._batch.topic
@@ -69,7 +69,7 @@ class FetchedMessage:
     def headers(self) -> list[RecordHeader]:
         return list(self._batch.records[self._index].headers)
 
-    def error(self) -> "KafkaError | None":
+    def error(self) -> KafkaError | None:
         return self._event
 
 
@@ -96,7 +96,7 @@ class GrouplessConsumer:
         self._waiting: deque[Iterator[FetchedMessage]] = deque()
         self._is_caught_up = False
 
-    def assign(self, partitions: "Iterable[TopicPartition]") -> None:
+    def assign(self, partitions: Iterable[TopicPartition]) -> None:
         self._offsets = {each.partition: each.offset for each in partitions}
 
     def consume(self, count: int, timeout_s: float) -> list[FetchedMessage]:

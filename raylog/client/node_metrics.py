@@ -16,7 +16,7 @@ STORE_REQUESTS: Final = "raylog_store_requests_total"
 _TIMEOUT_S: Final = 5
 
 
-def read_samples(url: str) -> "list[Sample]":
+def read_samples(url: str) -> list[Sample]:
     """Scrape a Raylog node. Raises RetryError if the request fails, and InvalidError if the URL is not a Raylog metrics
     endpoint."""
     if not url.startswith(("http://", "https://")):
@@ -29,7 +29,7 @@ def read_samples(url: str) -> "list[Sample]":
     return samples
 
 
-def page_samples(url: str, timeout_s: float) -> "list[Sample]":
+def page_samples(url: str, timeout_s: float) -> list[Sample]:
     """Scrape any Prometheus endpoint. Raises RetryError."""
     import urllib.request
     from http.client import HTTPException
@@ -48,7 +48,7 @@ def page_samples(url: str, timeout_s: float) -> "list[Sample]":
         ) from error
 
 
-def folder_samples(folder: Path) -> "list[Sample]":
+def folder_samples(folder: Path) -> list[Sample]:
     """Aggregate the metrics files in a folder, including those of exited processes. This puts no load on the processes.
     Raises RetryError."""
     from raylog.model.runtime.metric_files import merged_metrics
@@ -58,7 +58,7 @@ def folder_samples(folder: Path) -> "list[Sample]":
     return [sample for family in merged_metrics(folder) for sample in family.samples]
 
 
-def sums(samples: "Iterable[Sample]", name: str, by: str, **labels: str) -> dict[str, float]:
+def sums(samples: Iterable[Sample], name: str, by: str, **labels: str) -> dict[str, float]:
     """Sum the series of a metric that match ``labels``, grouped by the label ``by``."""
     found: defaultdict[str, float] = defaultdict(float)
     for sample in samples:

@@ -32,7 +32,7 @@ class Position(NamedTuple):
     """The number of records that a share group has not finished processing, or -1 if the coordinator omits it."""
 
 
-def led_partitions(metadata: "ClusterMetadata") -> list[Partition]:
+def led_partitions(metadata: ClusterMetadata) -> list[Partition]:
     """Return the partitions that have a leader."""
     return [
         (name, number)
@@ -79,7 +79,7 @@ def list_offsets(
     spec = OffsetSpec.for_timestamp(at_ms)
     level = IsolationLevel.READ_COMMITTED if read_committed else IsolationLevel.READ_UNCOMMITTED
 
-    def request(left: list[TopicPartition]) -> "dict[TopicPartition, Future[Any]]":
+    def request(left: list[TopicPartition]) -> dict[TopicPartition, Future[Any]]:
         return cluster.admin.list_offsets(
             dict.fromkeys(left, spec), request_timeout=cluster.timeout_s, isolation_level=level
         )
@@ -108,7 +108,7 @@ def begin_and_end(
     return {place: (begins[place], ends[place]) for place in places if place in ends}
 
 
-def stored_sizes(cluster: Cluster, metadata: "ClusterMetadata") -> dict[Partition, int]:
+def stored_sizes(cluster: Cluster, metadata: ClusterMetadata) -> dict[Partition, int]:
     """Return each partition's size in bytes, by sending DescribeLogDirs to every broker."""
     sizes: dict[Partition, int] = {}
     for broker in cluster.each_broker(metadata):

@@ -39,7 +39,7 @@ def parse_absolute_time_ms(text: str, *, default_zone: tzinfo | None) -> int | N
         return int(text)
     try:
         return unix_ms(datetime.fromisoformat(text), default_zone=default_zone)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
 
 

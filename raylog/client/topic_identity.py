@@ -25,14 +25,14 @@ class TopicIdentity:
     topic_id: TopicId
 
     @classmethod
-    def of(cls, description: "TopicDescription") -> "TopicIdentity":
+    def of(cls, description: TopicDescription) -> TopicIdentity:
         given: Any = description.topic_id  # the type stubs lack its methods
         halves = given.get_most_significant_bits(), given.get_least_significant_bits()
         topic_id = UUID(bytes=b"".join(half.to_bytes(8, signed=True) for half in halves))
         return cls(name=description.name, topic_id=TopicId(topic_id))
 
     @classmethod
-    def fetch(cls, cluster: Cluster, name: str) -> "TopicIdentity":
+    def fetch(cls, cluster: Cluster, name: str) -> TopicIdentity:
         """Identify the topic that has this name now. Raises InvalidError if there is none, and may raise RetryError."""
         from confluent_kafka import TopicCollection
 

@@ -167,7 +167,7 @@ def alter_settings(cluster: Cluster, name: str, wanted: Mapping[str, str], unset
 
 def settings_of(
     cluster: Cluster, names: Iterable[str], *, of_brokers: bool = False, only_known: bool = False
-) -> "dict[str, dict[str, ConfigEntry]]":
+) -> dict[str, dict[str, ConfigEntry]]:
     """Return all settings, including defaults, of each topic in ``names``. With ``of_brokers``, ``names`` holds broker
     ids instead.
 
@@ -196,7 +196,7 @@ def overrides_of(cluster: Cluster, names: Iterable[str]) -> dict[str, dict[str, 
     }
 
 
-def is_override(entry: "ConfigEntry") -> bool:
+def is_override(entry: ConfigEntry) -> bool:
     from confluent_kafka.admin import ConfigSource
 
     # The client returns a member of the enumeration or its number, depending on the client's version.

@@ -53,7 +53,7 @@ class TransactionalProducer:
     def commit(
         self,
         send: Callable[[], None],
-        offsets: "Sequence[TopicPartition]" = (),
+        offsets: Sequence[TopicPartition] = (),
         members: object = None,
         source: TopicIdentity | None = None,
     ) -> None:
@@ -134,13 +134,13 @@ class TransactionalProducer:
         with suppress(KafkaException):
             self._finish(self._producer.abort_transaction, self._cluster.timeout_s)
 
-    def _translate_error(self, problem: "KafkaError") -> RaylogError:
+    def _translate_error(self, problem: KafkaError) -> RaylogError:
         if self._refusal.first is None:
             return self._cluster.translate_error(problem, self._name)
         problem, topic = self._refusal.first
         return self._cluster.translate_error(problem, f"Topic '{topic}'")
 
-    def _lost(self, problem: "KafkaError") -> RaylogError:
+    def _lost(self, problem: KafkaError) -> RaylogError:
         from confluent_kafka import KafkaError
 
         if problem.code() == KafkaError._FENCED:
@@ -164,7 +164,7 @@ class _Refusal:
         self.first: tuple[KafkaError, str] | None = None
         """The error and topic of the first rejected record, or None if no record was rejected."""
 
-    def __call__(self, error: "KafkaError", message: "Message") -> None:
+    def __call__(self, error: KafkaError, message: Message) -> None:
         from confluent_kafka import KafkaError
 
         is_result = error.code() in (KafkaError._PURGE_QUEUE, KafkaError._PURGE_INFLIGHT)  # caused by an abort

@@ -12,13 +12,11 @@ import secrets
 import threading
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from raylog.client.cluster import Cluster
 from raylog.client.connection import ask
 from raylog.model.runtime.clock import Clock
-
-T = TypeVar("T")
 
 _API_VERSIONS: Final = 18
 _CACHE_ENTRIES_MAX: Final = 32
@@ -70,7 +68,7 @@ class ResultCache:
         self._lock = threading.Lock()
         self._entries: dict[str, _Entry] = {}
 
-    def get(self, key: str, seconds: float, make: Callable[[T | None], T]) -> T:
+    def get[T](self, key: str, seconds: float, make: Callable[[T | None], T]) -> T:
         """Return the cached result for ``key``, recomputing it if it has expired.
 
         ``make`` receives the previous result, or None, and its result stays valid for at least ``seconds``. Concurrent

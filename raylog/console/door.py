@@ -117,7 +117,7 @@ class ConsoleLauncher:
             if code and not select.select([self._wake], [], [], _RESTART_DELAY_S)[0]:
                 self._close_queued_connections()
 
-    def _wait_readable(self, wanted: "socket.socket | IO[bytes]") -> bool:
+    def _wait_readable(self, wanted: socket.socket | IO[bytes]) -> bool:
         """Wait until the socket or pipe ``wanted`` is readable. Meanwhile, sample the cluster's metrics once a minute
         for the charts. Return False if the launcher is closed first."""
         while True:
@@ -128,7 +128,7 @@ class ConsoleLauncher:
                 if self._read is not None:
                     self._history.add(self._read())
 
-    def _spawn(self) -> "subprocess.Popen[bytes]":
+    def _spawn(self) -> subprocess.Popen[bytes]:
         number = self._listening.fileno()
         console = subprocess.Popen(
             [sys.executable, "-m", "raylog.console"],

@@ -110,7 +110,7 @@ def of_leaders(cluster: Cluster, clock: Clock) -> Source:
     return read
 
 
-def reading_of(samples: "Sequence[Sample]", at_ms: int) -> Reading:
+def reading_of(samples: Sequence[Sample], at_ms: int) -> Reading:
     """Sum the Prometheus samples of all processes into the cluster-wide counters that the console uses."""
     return Reading(
         at_ms=at_ms,

@@ -6,7 +6,7 @@ import pkgutil
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache
-from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Self
 
 from raylog.client.cluster import Cluster
 from raylog.console import api
@@ -20,7 +20,6 @@ if TYPE_CHECKING:
 _METADATA_S: Final = 2.0
 _ROWS: Final = 50
 """The number of rows per page of a list."""
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -89,7 +88,7 @@ class ApiRequest:
     """The cluster's bucket, or None if the console was not given it."""
 
     @property
-    def metadata(self) -> "ClusterMetadata":
+    def metadata(self) -> ClusterMetadata:
         """Briefly cached topic and broker metadata. Handlers that change topics must invalidate the ``metadata``
         key."""
         return self.cache.get("metadata", _METADATA_S, lambda _: self.cluster.metadata())
@@ -107,7 +106,7 @@ class ApiRequest:
             raise InvalidError(f"Invalid value '{text}' for '{name}': use an integer from {least} to {most}.")
         return value
 
-    def sort(self, rows: list[T], orders: Mapping[str, Callable[[T], Any]], default: str) -> None:
+    def sort[T](self, rows: list[T], orders: Mapping[str, Callable[[T], Any]], default: str) -> None:
         """Sort ``rows`` in place by the query's ``order`` parameter. Raises InvalidError if the order is unknown."""
         order = self.query.get("order", default)
         if order not in orders:
@@ -140,7 +139,6 @@ def _is_place(pair: object) -> bool:
 
 
 Handler = Callable[[ApiRequest], Any]
-H = TypeVar("H", bound=Handler)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -157,7 +155,7 @@ class Route:
 _routes: list[Route] = []
 
 
-def handles(method: str, path: str) -> Callable[[H], H]:
+def handles[H: Handler](method: str, path: str) -> Callable[[H], H]:
     """Register the decorated function as a handler. ``path`` is relative to ``/api``, and may have parameters in
     braces.
 

@@ -54,7 +54,7 @@ class TopicSchemas:
         try:
             schema = self._registries[part].resolved(id_)
             registered_schema(schema)
-        except (NotFoundError, MisfitError, RegistryError):
+        except NotFoundError, MisfitError, RegistryError:
             return None
         except InvalidError as error:
             self.error = str(error)
@@ -83,7 +83,7 @@ class SearchDecoder:
         except MisfitError:
             return None
 
-    def _parse(self, key: SchemaKey) -> "RegisteredSchema | None":
+    def _parse(self, key: SchemaKey) -> RegisteredSchema | None:
         from raylog.values.registered import registered_schema
 
         schema = self._find(key)

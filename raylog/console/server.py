@@ -17,7 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from urllib.parse import urlsplit
 
 from aiohttp import web
@@ -50,7 +50,6 @@ HEADERS: Final[Mapping[str, str]] = {
 }
 """Security headers for every response. Only the console's own scripts and styles load, and no site may frame its
 pages."""
-T = TypeVar("T")
 
 _TOKEN: Final = "X-Raylog-Token"
 _THREADS: Final = 8
@@ -246,7 +245,7 @@ class ConsoleServer:
                 await loop.run_in_executor(self._stream_threads, values.close)
         return response
 
-    async def _in_thread(self, work: Callable[[], T]) -> T:
+    async def _in_thread[T](self, work: Callable[[], T]) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._threads, work)
 
     async def _asset(self, request: web.Request) -> web.Response:
@@ -281,7 +280,7 @@ async def _body(request: web.Request) -> dict[str, Any]:
         json.dumps(value, ensure_ascii=False).encode()  # reject lone surrogates now, or they would fail much later
     except web.HTTPRequestEntityTooLarge:
         raise InvalidError(f"The request is larger than {_BODY_BYTES_MAX >> 20} MiB.") from None
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         value = None
     if not isinstance(value, dict):
         raise InvalidError("The request body must be a JSON object.")

@@ -4,7 +4,7 @@
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, ClassVar, Final, Generic, TypeVar
+from typing import Any, ClassVar, Final
 
 from kio.schema.errors import ErrorCode
 
@@ -16,7 +16,6 @@ from raylog.protocol.kafka.offsets import OffsetCommitRequest, OffsetFetchReques
 from raylog.protocol.layouts import Record
 
 CommitRequest = OffsetCommitRequest | TxnOffsetCommitRequest
-M = TypeVar("M")
 
 INITIAL_EPOCH: Final = 1
 """The epoch of a new group's empty assignment, as in Kafka. The first subscribed topic starts the next one."""
@@ -116,7 +115,7 @@ class Group(ABC):
 
 
 @dataclass(slots=True, eq=False, kw_only=True)
-class EpochGroup(Group, Generic[M]):
+class EpochGroup[M](Group):
     """The base class of consumer, share and streams groups, in which the coordinator computes an assignment per
     epoch."""
 

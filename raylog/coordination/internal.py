@@ -7,7 +7,7 @@ eventually gets exactly one response. If the coordinator is unloaded first, the 
 """
 
 from functools import lru_cache
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from raylog.coordination.messages import Token
 from raylog.protocol.internal.coordination import ClientContext
@@ -34,10 +34,7 @@ def group_partition(group_id: str, partition_count: int) -> int:
     return (0 if value == -(1 << 31) else abs(value)) % partition_count
 
 
-R = TypeVar("R")
-
-
-class ClientRequest(NamedTuple, Generic[R]):
+class ClientRequest[R](NamedTuple):
     """An event that delivers a request to a coordinator."""
 
     token: Token

@@ -72,7 +72,7 @@ class KnownTopics:
                 digest.update(b"%s:%d;" % (topic.topic_id.bytes, len(topic.partitions)))
         return int.from_bytes(digest.digest(), "big", signed=True)
 
-    def after(self, table: RoutingTable, changes: RouteChanges | None) -> "KnownTopics":
+    def after(self, table: RoutingTable, changes: RouteChanges | None) -> KnownTopics:
         """Return the topics of a later routing table, or ``self`` if no topic was created, deleted or expanded.
         Without ``changes``, all topics are compared."""
         names = {*self.by_name, *table.topics} if changes is None else changes.topics
@@ -101,8 +101,8 @@ class KnownCluster:
 
     @classmethod
     def of(
-        cls, table: RoutingTable, before: "KnownCluster | None" = None, changes: RouteChanges | None = None
-    ) -> "KnownCluster":
+        cls, table: RoutingTable, before: KnownCluster | None = None, changes: RouteChanges | None = None
+    ) -> KnownCluster:
         """Build the metadata of a table, reusing the parts of ``before`` that the ``changes`` since leave valid."""
         if before is None:
             return cls(table, KnownTopics(table.version, table.topics))

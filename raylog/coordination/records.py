@@ -172,7 +172,7 @@ class OffsetEncoder:
     def key(self, partition: int) -> bytes:
         return self._key_start + _I32(partition)
 
-    def value(self, value: "CommittedOffset") -> bytes:
+    def value(self, value: CommittedOffset) -> bytes:
         return _encode_offset(value, self._tags)
 
 

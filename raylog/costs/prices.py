@@ -30,7 +30,7 @@ class Arch(StrEnum):
     ARM = "arm"
 
     @classmethod
-    def _missing_(cls, value: object) -> "Arch | None":
+    def _missing_(cls, value: object) -> Arch | None:
         """Accept any case, and the names that operating systems and clouds use."""
         names = {cls.X86: ("x86", "x86_64", "x86-64", "x64", "amd64"), cls.ARM: ("arm", "arm64", "aarch64")}
         return next((arch for arch in cls if str(value).lower() in names[arch]), None)
@@ -171,7 +171,7 @@ class Region:
             f"There is no price for '{name}' in {self.name}, only for {known}: add it to a copy of the price file."
         )
 
-    def on(self, arch: Arch) -> "Region":
+    def on(self, arch: Arch) -> Region:
         """Return the region with only the machine types of one CPU architecture. Raises InvalidError if it has none."""
         if machines := tuple(machine for machine in self.machines if machine.arch == arch):
             return replace(self, machines=machines)
@@ -281,7 +281,7 @@ class _Table:
             raise InvalidError(f"{self._where} has no '{key}': see {SHIPPED} for the format.")
         return self.values[key]
 
-    def table(self, key: str) -> "_Table":
+    def table(self, key: str) -> _Table:
         return _Table(self.value(key), f"{self._where}: '{key}'")
 
     def number(self, key: str) -> float:

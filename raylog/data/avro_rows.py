@@ -36,7 +36,7 @@ class AvroFormat:
         subject = f"{topic}-value"
         try:
             source, schema_id, latest = _own_latest(subject, cluster) if url is None else _latest(subject, url)
-        except (NotFoundError, RegistryError):
+        except NotFoundError, RegistryError:
             raise InvalidError(
                 f"The registry has no subject '{subject}', which value_format='avro' needs: register an Avro schema "
                 "under that name."

@@ -107,7 +107,7 @@ class _Topic:
         compare = partial(AvroResolution, AvroTypes(written), self._latest_types, is_quick=True)
         try:
             found = compare(self._avro_versions)
-        except (InvalidError, RetryError):  # a read by name does not depend on the subject's other versions
+        except InvalidError, RetryError:  # a read by name does not depend on the subject's other versions
             found = compare(tuple)
         for path, former in found.renames.items():
             place = _dotted((*path[:-1], former))

@@ -184,7 +184,7 @@ def _selected(table: pa.Table, wanted: Collection[str] | None) -> pa.Table:
 
 
 def _bucket_read(bucket: str, split: Split, columns: Sequence[str]) -> Read:
-    async def tables() -> AsyncGenerator[pa.Table, None]:
+    async def tables() -> AsyncGenerator[pa.Table]:
         clock, rng = SystemClock(), system_random()
         async with opened(bucket, "bucket", clock, rng) as store:
             reader = SplitReader(store, clock=clock, rng=rng, limits=Limits().log)

@@ -10,7 +10,7 @@ import logging
 import re
 from collections.abc import Callable, Collection, Mapping
 from functools import cached_property, partial
-from typing import Any, Final, Literal, TypeAlias
+from typing import Any, Final, Literal
 
 import numpy as np
 import orjson
@@ -127,7 +127,7 @@ def _check_ranges(values: pa.Array) -> None:
         raise ValueError("a time is not in the years 1 to 9999")
 
 
-Form: TypeAlias = Literal["bytes", "text", "json"] | str | pa.Schema | Mapping[str, Any] | Registered
+type Form = Literal["bytes", "text", "json"] | str | pa.Schema | Mapping[str, Any] | Registered
 """The format of record values. An Arrow schema describes JSON objects, and an Avro schema (JSON or a ``dict``)
 describes Avro values. A schema's fields become columns."""
 Misfits = Literal["raise", "drop", "column"]

@@ -42,7 +42,7 @@ class Coverage:
             bounds = self.bounds(number)
             yield from ((number, start, end) for start, end in zip(bounds[::2], bounds[1::2], strict=True))
 
-    def bounds(self, number: int) -> "array[int]":
+    def bounds(self, number: int) -> array[int]:
         """Return the start and exclusive end of each used range, in ascending order."""
         found = self._bounds.get(number)
         if found is None:
@@ -73,7 +73,7 @@ class BucketCoverage:
     def folders(self) -> list[str]:
         return sorted(self._held.keys() | self._spilled.keys())
 
-    def objects(self, folder: str) -> Iterator[tuple[int, "array[int]"]]:
+    def objects(self, folder: str) -> Iterator[tuple[int, array[int]]]:
         """Yield each object's number and ``Coverage.bounds``, in ascending order."""
         parts = (self._read(start, end) for start, end in self._spilled[folder])
         for number, ranges in groupby(merge(self._held[folder].ranges(), *parts), key=itemgetter(0)):
@@ -104,7 +104,7 @@ class BucketCoverage:
             yield from _RANGE.iter_unpack(os.pread(self._file.fileno(), min(_READ_BYTES, end - position), position))
 
 
-def _insert(bounds: "array[int]", start: int, end: int) -> None:
+def _insert(bounds: array[int], start: int, end: int) -> None:
     low, high = bisect_left(bounds, start), bisect_right(bounds, end)
     bounds[low:high] = array("q", (start, end)[low % 2 : 2 - high % 2])  # an odd place lies in a range
 

@@ -131,7 +131,7 @@ class _KeyRange(NamedTuple):
     end: str = _AFTER_ALL_KEYS
 
     @classmethod
-    def numbered(cls, prefix: str, key_of: Callable[[int], str], numbers: range) -> "_KeyRange":
+    def numbered(cls, prefix: str, key_of: Callable[[int], str], numbers: range) -> _KeyRange:
         return cls(prefix, key_of(numbers.start - 1) if numbers.start else "", key_of(numbers.stop))
 
 

@@ -98,7 +98,7 @@ async def _read_inherited(store: ObjectStore) -> KeySet:
 async def _read_ledger(store: ObjectStore) -> ErasureLedger:
     try:
         return ErasureLedger.decode(await store.get(ERASURE_LEDGER_KEY, priority=Priority.BACKGROUND))
-    except (NotFoundError, CorruptError):
+    except NotFoundError, CorruptError:
         return ErasureLedger()
 
 

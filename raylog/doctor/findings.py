@@ -9,12 +9,11 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 from itertools import pairwise
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 _NAMED_MAX: Final = 3
 _UNITS: Final = ("bytes", "KiB", "MiB", "GiB", "TiB")
 _AGE_UNITS: Final = (("d", 86_400), ("h", 3_600), ("min", 60), ("s", 1))
-FactsT = TypeVar("FactsT")
 
 
 def quoted(name: str) -> str:
@@ -101,7 +100,7 @@ class Finding:
 _checks: Final[defaultdict[type, dict[str, Callable[[Any], Iterable[Finding]]]]] = defaultdict(dict)
 
 
-def checks(facts: type[FactsT]) -> Callable[[Callable[[FactsT], Iterable[Finding]]], Any]:
+def checks[FactsT](facts: type[FactsT]) -> Callable[[Callable[[FactsT], Iterable[Finding]]], Any]:
     """Return a decorator that registers a function as a ``raylog doctor`` check.
 
     ``facts`` is the type of the check's input: ``ClusterFacts`` or ``BucketFacts``. The function's name becomes the

@@ -72,7 +72,7 @@ class KafkaLog:
                 remove_segment(folder, bases[-1])
             self._segment = LogSegment(folder, bases[-2])
 
-    def __enter__(self) -> "KafkaLog":
+    def __enter__(self) -> KafkaLog:
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -56,7 +56,7 @@ class LogSegment:
         self.size_bytes = 0
         self._recover()
 
-    def __enter__(self) -> "LogSegment":
+    def __enter__(self) -> LogSegment:
         return self
 
     def __exit__(self, *_: object) -> None:

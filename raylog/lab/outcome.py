@@ -241,7 +241,7 @@ class Outcome:
         return {"format": FORMAT, **asdict(self)}
 
     @classmethod
-    def from_json(cls, values: Mapping[str, Any]) -> "Outcome":
+    def from_json(cls, values: Mapping[str, Any]) -> Outcome:
         """Read an outcome from JSON. Raises InvalidError if its format version is unsupported."""
         if values.get("format") != FORMAT:
             raise InvalidError(f"The report uses format {values.get('format')}, but this Raylog reads format {FORMAT}.")

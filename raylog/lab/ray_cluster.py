@@ -104,7 +104,7 @@ class RayCluster:
         """The environment needed to connect to this Ray cluster, including its authentication token."""
         return self._env
 
-    def add_node(self, name: str, *, is_head: bool = False, port: int | None = None, **labels: str) -> "RayNode":
+    def add_node(self, name: str, *, is_head: bool = False, port: int | None = None, **labels: str) -> RayNode:
         """Start a node with one CPU, and return it.
 
         ``port`` is the node's Kafka port, by default a free one. Each of ``labels`` becomes a Ray label with the prefix
@@ -118,7 +118,7 @@ class RayCluster:
             self._start_node(said, f"--address={self.address}")
         return self._newest_node(name, port)
 
-    def give_notice(self, node: "RayNode") -> None:
+    def give_notice(self, node: RayNode) -> None:
         """Tell Ray that the node will be taken away, as a provider's preemption notice does."""
         self._run_ray(
             *("drain-node", f"--address={self.address}", f"--node-id={node.ray_id}"),
@@ -209,7 +209,7 @@ class RayCluster:
             said = output.read_text(errors="replace")
             raise RetryError(f"'ray {arguments[0]}' failed (see {output}): {last_line(said)}")
 
-    def _newest_node(self, name: str, port: int) -> "RayNode":
+    def _newest_node(self, name: str, port: int) -> RayNode:
         raylet = max(self.processes("raylet/raylet"), key=lambda process: process.create_time())
         [option] = [text for text in raylet.cmdline() if text.startswith(("--node_id=", "--node-id="))]
         return RayNode(name=name, port=port, ray_id=option.partition("=")[2], raylet=raylet)

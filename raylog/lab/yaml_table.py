@@ -202,11 +202,11 @@ class Table:
                 raise InvalidError(f"{self.file}: '{self._at(key)}' must have at most {_OPTION_VALUES_MAX:,} values.")
         return options
 
-    def table(self, key: str) -> "Table":
+    def table(self, key: str) -> Table:
         """Return the table under the key. Empty if the key is missing."""
         return Table(self._get(key, {}), self.file, self._at(key), is_simulated=self.is_simulated)
 
-    def tables(self, key: str, *, least: int) -> list["Table"]:
+    def tables(self, key: str, *, least: int) -> list[Table]:
         value = self._get(key, [] if least == 0 else None)
         if isinstance(value, str) or not isinstance(value, Sequence) or len(value) < least:
             raise self.wrong(key, f"a list of {f'at least {least}' if least else 'any number of'} tables")

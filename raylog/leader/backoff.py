@@ -3,7 +3,6 @@
 from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass
 from itertools import count
-from typing import TypeVar
 
 from raylog.model.errors import RetryError
 from raylog.model.runtime.backoff import doubled
@@ -12,7 +11,6 @@ from raylog.model.runtime.logs import RoleLogger, fields
 
 _S_MIN = 0.2
 _S_MAX = 5.0
-_T = TypeVar("_T")
 
 
 def backoff(rng: Random, seconds_max: float = _S_MAX) -> Iterator[float]:
@@ -35,7 +33,7 @@ class Retries:
     rng: Random
     logger: RoleLogger
 
-    async def run(self, attempt: Callable[[], Awaitable[_T]], warning: str, seconds_max: float = _S_MAX) -> _T:
+    async def run[T](self, attempt: Callable[[], Awaitable[T]], warning: str, seconds_max: float = _S_MAX) -> T:
         """Return the result of the first successful attempt. Log ``warning`` after each failed one."""
         for pause in backoff(self.rng, seconds_max):
             try:

@@ -235,7 +235,7 @@ def _encode_index(index: IndexSnapshot) -> bytes:
     return b"".join([_padded(array(code, column)) for code, column in zip(_STORED_TYPES, index.columns, strict=True)])
 
 
-def _padded(column: "array[int]") -> bytes:
+def _padded(column: array[int]) -> bytes:
     return column.tobytes() + bytes(-len(column) * column.itemsize % _ALIGNMENT)
 
 
@@ -272,7 +272,7 @@ def _decode_index(data: memoryview) -> dict[int, IndexSnapshot]:
     return found
 
 
-def _column(code: str, column: Any) -> "array[int]":
+def _column(code: str, column: Any) -> array[int]:
     """Copy an Arrow column into an array of this type code, without creating a Python object for each value."""
     values = array("i" if column.type == pa.int32() else "q")
     values.frombytes(memoryview(column.buffers()[1])[: len(column) * values.itemsize].cast("B"))

@@ -9,7 +9,6 @@ from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from types import MappingProxyType
-from typing import TypeVar
 
 from raylog.leader_log.releases import Releases, ReleasesSnapshot
 from raylog.model.ids import LeaderId, TopicPartition
@@ -191,11 +190,8 @@ class LogState:
         )
 
 
-_Row = TypeVar("_Row", IndexRow, ProducerRow)
-
-
-def _by_partition(rows: Sequence[_Row]) -> dict[TopicPartition, list[_Row]]:
-    found: defaultdict[TopicPartition, list[_Row]] = defaultdict(list)
+def _by_partition[Row: (IndexRow, ProducerRow)](rows: Sequence[Row]) -> dict[TopicPartition, list[Row]]:
+    found: defaultdict[TopicPartition, list[Row]] = defaultdict(list)
     for row in rows:
         found[TopicPartition(row[0], row[1])].append(row)
     return found

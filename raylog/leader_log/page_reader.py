@@ -9,7 +9,7 @@ is unavailable. A leader's partition can change during a lookup, which then star
 
 from collections import OrderedDict, deque
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from raylog.model.errors import NotFoundError, reading
 from raylog.model.limits.leader import IndexLimits
@@ -24,7 +24,6 @@ from raylog.storage.keys import segment_key
 from raylog.storage.reads.joined_reads import JoinedReads
 from raylog.storage.stores.object_store import ObjectStore, Priority
 
-T = TypeVar("T")
 Entry = IndexEntry | PageRef
 
 _GAP_BYTES_MAX: Final = 256 * 1024
@@ -39,7 +38,7 @@ class Leaf(NamedTuple):
     transactions: Transactions
 
     @classmethod
-    def of(cls, page: Page) -> "Leaf":
+    def of(cls, page: Page) -> Leaf:
         return cls(OffsetIndex(rows_in(page)), Transactions(TransactionsSnapshot(aborted=aborted_in(page))))
 
 
@@ -179,7 +178,7 @@ def _first_indexed(core: Partition, offset: int) -> int:
     return offset if core.index.sealed is None else max(offset, core.log_start_offset)
 
 
-async def _consistently(core: Partition, read: Callable[[PageRef], Awaitable[T]]) -> T | None:
+async def _consistently[T](core: Partition, read: Callable[[PageRef], Awaitable[T]]) -> T | None:
     """Call ``read`` with the partition's root, until neither that nor the log start offset changes during the call.
     Return None if the partition has no pages."""
     while (root := core.index.sealed) is not None:

@@ -74,7 +74,7 @@ class _Search:
             KeySet({folder_of(source): array("Q", sorted(numbers))}) for source, numbers in self._numbers.items()
         )
 
-    async def _read(self, unread: tuple[int, "array[int]"]) -> None:
+    async def _read(self, unread: tuple[int, array[int]]) -> None:
         number, wanted = unread
         pages = await read_pages(self._store, number, zip(wanted[0::3], wanted[1::3], strict=True))
         for position, tree in zip(wanted[0::3], wanted[2::3], strict=True):

@@ -87,7 +87,7 @@ class Acl(NamedTuple):
             return False
         return name.startswith(self.name) if self.pattern == Pattern.PREFIXED else self.name in (name, EVERYTHING)
 
-    def covers(self, other: "Acl") -> bool:
+    def covers(self, other: Acl) -> bool:
         """Return whether the ACL's resource pattern matches every resource that the pattern of ``other`` matches."""
         if self.pattern == Pattern.LITERAL and self.name == EVERYTHING:
             return self.resource == other.resource
@@ -101,7 +101,7 @@ class Acl(NamedTuple):
             return False
         return self.host in (host, EVERYTHING) or (is_network(self.host) and is_within(host, self.host))
 
-    def with_normalised_host(self) -> "Acl":
+    def with_normalised_host(self) -> Acl:
         """Return the ACL with its host normalised for comparison with client addresses."""
         host = java_host(self.host)
         return self if host == self.host else self._replace(host=host)

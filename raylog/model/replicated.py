@@ -43,7 +43,7 @@ class Positions:
     """Transactions that are committed but lack their marker."""
     producers: tuple[TransactionalProducer, ...] = ()
 
-    def is_older_than(self, other: "Positions") -> bool:
+    def is_older_than(self, other: Positions) -> bool:
         """Return whether any partition ends earlier here than in ``other``."""
         group_logs = zip(self.group_log_ends, other.group_log_ends, strict=False)
         topics = ((end, other.ends.get(partition, 0)) for partition, end in self.ends.items())

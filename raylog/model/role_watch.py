@@ -20,7 +20,7 @@ from collections.abc import Callable, Collection, Hashable
 from contextlib import suppress
 from dataclasses import dataclass
 from math import inf
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from raylog.model.errors import RetryError
 from raylog.model.limits.controller import stretch
@@ -29,7 +29,6 @@ from raylog.model.runtime.clock import Clock
 from raylog.model.runtime.logs import RoleLogger, fields
 from raylog.model.runtime.tasks import gather, wait_for_cancelled
 
-K = TypeVar("K", bound=Hashable)
 ProcessId = Hashable
 """Distinguishes the successive processes of one role."""
 
@@ -99,7 +98,7 @@ class _Restarts(NamedTuple):
     last_s: float
 
 
-class RoleWatch(ABC, Generic[K]):
+class RoleWatch[K: Hashable](ABC):
     """Monitors the heartbeats of one kind of role, each identified by a ``K``. Times come from the monotonic clock."""
 
     def __init__(self, kind: str, clock: Clock, silence_s_max: float, log: RoleLogger) -> None:

@@ -28,7 +28,7 @@ class RouteChanges:
         return len(self.topics) + len(self.leaders) + sum(1 + len(numbers) for numbers in self.partitions.values())
 
     @classmethod
-    def union(cls, several: Iterable["RouteChanges"]) -> "RouteChanges":
+    def union(cls, several: Iterable[RouteChanges]) -> RouteChanges:
         total = cls()
         for each in several:
             total.topics |= each.topics

@@ -50,7 +50,7 @@ class Primary:
     stored as a flag within ``ENDING``."""
 
     @classmethod
-    def of(cls, link: Link) -> "Primary":
+    def of(cls, link: Link) -> Primary:
         named = [text.split(":") for text in link.settings["committed"].split()]
         return cls(
             url=link.bootstrap,

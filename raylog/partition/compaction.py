@@ -129,7 +129,7 @@ class MergeBudget(NamedTuple):
     idle_bytes: int
     """The part of the budget that grows at ``quiet_bytes_per_s``, less the bytes compacted from slots and uploads."""
 
-    def after(self, size_bytes: int) -> "MergeBudget":
+    def after(self, size_bytes: int) -> MergeBudget:
         """Return the byte budget that remains for merging segments after ``size_bytes`` have been merged. The bytes are
         deducted from ``idle_bytes`` first, and then from ``earned_bytes``."""
         from_idle = min(size_bytes, self.idle_bytes)

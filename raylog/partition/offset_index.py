@@ -88,7 +88,7 @@ class IndexSnapshot:
             yield self.sealed
         yield from rows
 
-    def after_sealed(self) -> "IndexSnapshot":
+    def after_sealed(self) -> IndexSnapshot:
         """Return the open rows that follow the sealed ones, or all rows if none is sealed."""
         start = self._rows_before_sealed
         return IndexSnapshot(columns=tuple(column[start:] for column in self.columns)) if self.sealed else self

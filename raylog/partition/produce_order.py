@@ -22,7 +22,7 @@ import math
 from collections import OrderedDict
 from collections.abc import Hashable
 from heapq import heapify, heappop, heappush
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from kio.schema.errors import ErrorCode
 
@@ -50,7 +50,6 @@ _SEQUENCE_MASK: Final = 0x7FFF_FFFF
 
 Sequenced = tuple[int, int, int]
 """A batch's producer id, producer epoch and base sequence number. The id is negative without idempotence."""
-T = TypeVar("T")
 
 
 def is_retried(code: ErrorCode) -> bool:
@@ -68,7 +67,7 @@ class Chain:
         self.is_broken = False
 
 
-class Turn(Generic[T]):
+class Turn[T]:
     """A batch's position in the order of its partition. ``batch`` is the caller's own description of it."""
 
     __slots__ = ("batch", "chain", "checksum", "follows_failure", "number", "partition", "request", "sequenced")
@@ -87,7 +86,7 @@ class Turn(Generic[T]):
         """Whether an earlier batch failed while this one was in flight, so that it must not be sent again."""
 
 
-class _Queue(Generic[T]):
+class _Queue[T]:
     __slots__ = ("sent", "unsent")
 
     def __init__(self) -> None:
@@ -112,7 +111,7 @@ class _Failure:
         """The last batch that failed or was turned away."""
 
 
-class SendOrder(Generic[T]):
+class SendOrder[T]:
     """Decides when a gateway may send each batch of one client connection.
 
     A batch enters with ``admit``, and leaves with ``complete``, ``withdraw`` or ``fail``.
@@ -301,7 +300,7 @@ def _is_after(batch: Sequenced, other: Sequenced) -> bool:
     return is_same_producer and 0 < (batch[2] - other[2]) & _SEQUENCE_MASK <= _SEQUENCE_MASK // 2
 
 
-def _remember(known: OrderedDict[Hashable, T], key: Hashable, value: T) -> None:
+def _remember[T](known: OrderedDict[Hashable, T], key: Hashable, value: T) -> None:
     known[key] = value
     known.move_to_end(key)
     if len(known) > _REMEMBERED_MAX:

@@ -156,7 +156,7 @@ class TreeWriter:
             record_count=sum(rows.columns[8]) + (root.record_count if root else 0),
         )
 
-    def _leaves(self, entries: "array[int]", aborted: tuple[AbortedTransaction, ...]) -> Iterator[Page]:
+    def _leaves(self, entries: array[int], aborted: tuple[AbortedTransaction, ...]) -> Iterator[Page]:
         transactions = Transactions(TransactionsSnapshot(aborted=aborted))
         for chunk in self._chunks(entries):
             page = Page(LEAF, chunk, array("q"))
@@ -164,7 +164,7 @@ class TreeWriter:
             page.aborted.extend(chain.from_iterable(own))
             yield page
 
-    def _chunks(self, entries: "array[int]") -> list["array[int]"]:
+    def _chunks(self, entries: array[int]) -> list[array[int]]:
         step = max(2, self.entries_max) * ENTRY_FIELDS
         return [entries[start : start + step] for start in range(0, len(entries), step)]
 
@@ -192,7 +192,7 @@ def _without_entries_before(offset: int, page: Page) -> Page:
     return Page(page.height, page.entries[first * ENTRY_FIELDS :], page.aborted)
 
 
-def _entries_of(rows: IndexSnapshot) -> "array[int]":
+def _entries_of(rows: IndexSnapshot) -> array[int]:
     entries = array("q", bytes(8 * ENTRY_FIELDS * len(rows.sources)))
     for start, column in enumerate(rows.columns):
         entries[start::ENTRY_FIELDS] = array("q", column)

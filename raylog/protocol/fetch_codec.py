@@ -184,7 +184,7 @@ class PartitionResult:
             return False
         return self.end_offset(read_committed) <= fetch_offset <= self.high_watermark
 
-    def with_records(self, parts: Buffer | RecordsParts) -> "PartitionResult":
+    def with_records(self, parts: Buffer | RecordsParts) -> PartitionResult:
         """Return a copy that has other records."""
         copy = PartitionResult(
             self.index,
@@ -337,7 +337,7 @@ class FetchCodec:
                 request.poll = bytes(value)
         return request
 
-    def _raw_topic(self, frame: bytes, reader: "_Reader") -> bytes:
+    def _raw_topic(self, frame: bytes, reader: _Reader) -> bytes:
         start, size = reader.at, self.position_bytes
         reader.skip(_ID_BYTES if self._version >= TOPIC_IDS_SINCE else reader.string_length())
         count = reader.count()
@@ -423,7 +423,7 @@ class FetchCodec:
         encoded = text.encode()
         return (self._length(len(encoded)) if self._is_flexible else _I16.pack(len(encoded))) + encoded
 
-    def _topic_key(self, reader: "_Reader") -> TopicKey:
+    def _topic_key(self, reader: _Reader) -> TopicKey:
         if self._version < TOPIC_IDS_SINCE:
             return reader.string()
         return _FROM_BYTES(reader.field(_ID_BYTES), "big") or None
@@ -453,7 +453,7 @@ class FetchCodec:
         reader.skip_tags()
         return results
 
-    def _partition(self, reader: "_Reader") -> PartitionResult:
+    def _partition(self, reader: _Reader) -> PartitionResult:
         if self._version >= _LOG_START_SINCE:
             offsets = _OFFSETS.unpack_from(reader.frame, reader.at)
             result = PartitionResult(offsets[0], offsets[2], offsets[3], offsets[4])

@@ -49,7 +49,7 @@ class FileRange:
     def __len__(self) -> int:
         return self.size_bytes
 
-    def without(self, count: int) -> "FileRange":
+    def without(self, count: int) -> FileRange:
         """Return the range without its first ``count`` bytes. At least one byte must remain."""
         return FileRange(self.file, self.start + count, self.size_bytes - count)
 

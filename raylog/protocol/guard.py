@@ -115,7 +115,7 @@ def entity_guard(schema: type[Entity], elements_max: int = MAX_ELEMENTS) -> Guar
         walk = _Walk(is_large=len(frame) >= _LARGE_BYTES, is_request=is_request, elements_max=elements_max)
         try:
             end = skip(frame, position, walk)
-        except (IndexError, struct.error):
+        except IndexError, struct.error:
             end = len(frame) + 1
         if end > len(frame):
             raise InvalidError(f"The {schema.__name__} ends before its last field.")

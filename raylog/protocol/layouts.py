@@ -9,15 +9,11 @@ import struct
 from collections.abc import Callable, Iterable, Mapping
 from functools import lru_cache
 from operator import attrgetter
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 from uuid import UUID
 
 from raylog.model.errors import CorruptError, InvalidError, NewerFormatError
 from raylog.protocol.varints import append_uvarint, read_uvarint
-
-T = TypeVar("T")
-K = TypeVar("K")
-W = TypeVar("W")
 
 _I32: Final = struct.Struct(">i")
 _I16_MAX: Final = (1 << 15) - 1
@@ -112,7 +108,7 @@ class Input:
 _NO_TAGS: Final[Mapping[int, bytes]] = {}
 
 
-class Layout(NamedTuple, Generic[T]):
+class Layout[T](NamedTuple):
     write: Callable[[Output, T], object]
     read: Callable[[Input], T]
 
@@ -181,7 +177,7 @@ def _id(data: bytes) -> UUID:
 ID: Final[Layout[Any]] = Layout(_write_id, lambda source: _id(source.take(16)))
 
 
-def array(element: Layout[T], *, is_nullable: bool = False) -> Layout[tuple[T, ...]]:
+def array[T](element: Layout[T], *, is_nullable: bool = False) -> Layout[tuple[T, ...]]:
     """Return a codec for an array whose items use the codec ``element``. With ``is_nullable``, null is read as an empty
     array."""
     write_element, read_element = element
@@ -197,7 +193,7 @@ def array(element: Layout[T], *, is_nullable: bool = False) -> Layout[tuple[T, .
     return Layout(write, read)
 
 
-def numbers(key: Layout[K], *, is_nullable: bool = False) -> Layout[Any]:
+def numbers[K](key: Layout[K], *, is_nullable: bool = False) -> Layout[Any]:
     """Return a codec for a mapping from keys to sets of integers, such as partition numbers by topic. ``key`` is the
     codec for the keys. Keys with empty sets are dropped when reading."""
 
@@ -239,7 +235,7 @@ def row(*parts: Layout[Any]) -> Layout[tuple[Any, ...]]:
     return Layout(write, read)
 
 
-def nullable(layout: Layout[T], null: int = -1) -> Layout[T | None]:
+def nullable[T](layout: Layout[T], null: int = -1) -> Layout[T | None]:
     """Return a codec for a structure that may be None. A structure is written after a byte with the value 1. None is
     written as a single byte, whose value is the ``null`` argument."""
 
@@ -251,7 +247,7 @@ def nullable(layout: Layout[T], null: int = -1) -> Layout[T | None]:
     return Layout(write, lambda source: layout.read(source) if INT8.read(source) > 0 else None)
 
 
-def converted(layout: Layout[W], written: Callable[[T], W], read: Callable[[W], T]) -> Layout[T]:
+def converted[W, T](layout: Layout[W], written: Callable[[T], W], read: Callable[[W], T]) -> Layout[T]:
     """Adapt the codec ``layout`` to another Python type. The function ``written`` converts each value before it is
     encoded, and ``read`` converts it back after it is decoded."""
     return Layout(lambda out, value: layout.write(out, written(value)), lambda source: read(layout.read(source)))
@@ -269,7 +265,7 @@ class Field(NamedTuple):
     is_always_there: bool = False
 
 
-def structure(make: Callable[..., T], /, **fields: Layout[Any] | Field) -> Layout[T]:
+def structure[T](make: Callable[..., T], /, **fields: Layout[Any] | Field) -> Layout[T]:
     """Return a codec for a Kafka structure, given the name and codec of each field in wire order. Writing takes the
     values from an object's attributes of those names. Reading passes them to ``make`` as keyword arguments, and returns
     its result."""
@@ -317,7 +313,7 @@ def _write_tags(out: Output, value: Any, tagged: Iterable[tuple[int, str, Field]
         out.data += content.data
 
 
-class Record(Generic[T]):
+class Record[T]:
     """The format of a coordinator record's value: a version number followed by a structure."""
 
     def __init__(

@@ -59,7 +59,7 @@ class OffsetQueries:
     __slots__ = ("codec", "read_committed", "timeout_ms", "topics")
 
     def __init__(
-        self, codec: "ListOffsetsCodec", topics: list[TopicEntries], *, read_committed: bool, timeout_ms: int
+        self, codec: ListOffsetsCodec, topics: list[TopicEntries], *, read_committed: bool, timeout_ms: int
     ) -> None:
         self.codec = codec
         self.topics = topics
@@ -135,7 +135,7 @@ class ListOffsetsCodec:
             topics = reader.topics(self.query_bytes, MAX_ELEMENTS)
             timeout_ms: int = _I32.unpack(reader.take(4))[0] if self.version >= _TIMEOUT_SINCE else 0
             reader.expect_no_tags()
-        except (IndexError, ValueError):
+        except IndexError, ValueError:
             return self.queries_of(read_request(frame, head))
         return OffsetQueries(self, topics, read_committed=read_committed, timeout_ms=timeout_ms)
 

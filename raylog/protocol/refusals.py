@@ -9,7 +9,7 @@ values. For example, librdkafka treats a response with null records as malformed
 from collections.abc import Iterable, Mapping
 from dataclasses import fields, is_dataclass
 from functools import cache, lru_cache
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 from kio.schema.errors import ErrorCode
 
@@ -21,7 +21,6 @@ from raylog.protocol.wire import response_schema
 if TYPE_CHECKING:
     from raylog.protocol.kafka.offsets import OffsetCommitResponse, TxnOffsetCommitResponse
 
-R = TypeVar("R")
 
 _UNKNOWN: Final[Mapping[str, Any]] = {
     **dict.fromkeys(("base_offset", "committed_offset", "high_watermark", "low_watermark"), -1),
@@ -86,7 +85,7 @@ def refused(request: Any, code: ErrorCode, message: str | None = None, **others:
     return response(**values | others)
 
 
-def refusal(entity_type: type[R], asked: Any, code: ErrorCode, message: str | None = None) -> R:
+def refusal[R](entity_type: type[R], asked: Any, code: ErrorCode, message: str | None = None) -> R:
     """Build the error entry in a response for one requested item (``asked``), such as a topic or partition. If
     ``message`` is None, the error code's default message is used, if it has one."""
     values = _values(entity_type, code, message) | _refusals(entity_type, asked, code, message)
@@ -114,13 +113,13 @@ def _refusals(entity_type: Any, asked: Any, code: ErrorCode, message: str | None
     return items
 
 
-def response_with(response: type[R], code: ErrorCode, message: str | None = None, /, **others: object) -> R:
+def response_with[R](response: type[R], code: ErrorCode, message: str | None = None, /, **others: object) -> R:
     """Build an instance of the class ``response`` with the given error code and message, if it has fields for them. The
     keyword arguments set other fields, and the remaining fields get default or placeholder values."""
     return response(**{**_values(response, code, message), **others})
 
 
-def commit_response(request: Any, codes: Iterable[ErrorCode]) -> "OffsetCommitResponse | TxnOffsetCommitResponse":
+def commit_response(request: Any, codes: Iterable[ErrorCode]) -> OffsetCommitResponse | TxnOffsetCommitResponse:
     """Build an OffsetCommit or TxnOffsetCommit response. ``codes`` must be in the order of the request's partitions."""
     response_type, topic_type, partition_type = _commit_types(request.__api_key__)
     left, topics = iter(codes), []

@@ -1,6 +1,6 @@
 """Encodes and decodes a nested structure outside its message, so that it can be stored and put into another message."""
 
-from typing import Any, TypeVar
+from typing import Any
 
 from kio.serial import entity_reader
 from kio.static.protocol import Entity
@@ -9,8 +9,6 @@ from raylog.protocol.gather import GatherBuffer
 from raylog.protocol.guard import entity_guard
 from raylog.protocol.writer import entity_writer
 
-E = TypeVar("E", bound=Entity)
-
 
 def encode_structure(structure: Any) -> bytes:
     gathered = GatherBuffer()
@@ -18,7 +16,7 @@ def encode_structure(structure: Any) -> bytes:
     return bytes(gathered.small)
 
 
-def decode_structure(schema: type[E], data: bytes) -> E:
+def decode_structure[E: Entity](schema: type[E], data: bytes) -> E:
     """Decode a nested Kafka structure of type ``schema`` that was stored on its own, outside a message. Raises
     InvalidError if the bytes are truncated."""
     readable, _ = entity_guard(schema)(data, 0)

@@ -128,7 +128,7 @@ class ProduceRecogniser:
             return None
         try:
             parts = _compact_parts(frame, length) if shape.is_flexible else _legacy_parts(frame, length)
-        except (IndexError, struct.error, InvalidError):
+        except IndexError, struct.error, InvalidError:
             return None
         if parts is None:
             return None

@@ -103,7 +103,7 @@ def request_head(frame: Buffer) -> RequestHead:
             raise InvalidError("The request is truncated in its client id.")
         if _has_flexible_request_header(api_key, api_version):
             position = skip_tags(frame, position)
-    except (struct.error, IndexError):
+    except struct.error, IndexError:
         raise InvalidError(f"A frame of {len(frame)} bytes is too short for a request header.") from None
     except UnicodeDecodeError:
         raise InvalidError("The client id of the request is not UTF-8.") from None

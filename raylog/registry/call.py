@@ -3,7 +3,7 @@
 import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from multidict import MultiMapping
 
@@ -20,7 +20,6 @@ from raylog.registry.state import RegistryState
 from raylog.registry.subjects import ALL_CONTEXTS, DEFAULT_CONTEXT, has_prefix, qualified
 from raylog.registry.topic_log import TopicLog
 
-T = TypeVar("T")
 _INTEGER: Final = re.compile(r"-?[0-9]{1,10}")
 
 
@@ -58,7 +57,7 @@ class Call:
         matching = (name for name in self.state.subjects if has_prefix(name, prefix))
         return sorted(name for name in matching if self.caller.may(Operation.DESCRIBE, name))
 
-    def page(self, items: Sequence[T]) -> Sequence[T]:
+    def page[T](self, items: Sequence[T]) -> Sequence[T]:
         offset, limit = integer(self.query.get("offset") or "0"), integer(self.query.get("limit") or "-1")
         if offset is None or limit is None or offset < 0:
             raise RegistryError(Code.BAD_REQUEST, "offset and limit must be integers, and offset must not be negative.")
@@ -80,7 +79,7 @@ class Call:
                 fields["schema"] = await parser.canonical(schema, normalize=False, inline=True)
         return fields
 
-    async def change(self, plan: Callable[[RegistryState], tuple[list[Pair], T]]) -> T:
+    async def change[T](self, plan: Callable[[RegistryState], tuple[list[Pair], T]]) -> T:
         """Change the registry by appending records to ``_schemas``.
 
         ``plan`` is a synchronous function that takes the registry's state and returns (records, result). The records

@@ -32,7 +32,7 @@ def metadata_of(given: Any) -> Part:
             "properties": _text_map(given.get("properties") or {}),
             "sensitive": _text_set(given.get("sensitive") or []),
         }
-    except (AttributeError, TypeError):
+    except AttributeError, TypeError:
         raise RegistryError(
             Code.INVALID_SCHEMA, "In metadata, properties must map names to strings, and tags must map paths to lists."
         ) from None
@@ -46,7 +46,7 @@ def rule_set_of(given: Any) -> Part:
     try:
         found: dict[str, Any] = {name: _rules(name, given[name]) for name in _RULE_LISTS if given.get(name)}
         return found | ({"enableAt": _text(given["enableAt"])} if given.get("enableAt") else {})
-    except (AttributeError, TypeError):
+    except AttributeError, TypeError:
         raise RegistryError(Code.INVALID_RULE_SET, "A rule set must have lists of rules with string fields.") from None
 
 

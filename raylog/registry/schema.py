@@ -36,7 +36,7 @@ class Schema(NamedTuple):
     rule_set: contracts.Part = None
 
     @classmethod
-    def from_json(cls, fields: Mapping[str, Any]) -> "Schema":
+    def from_json(cls, fields: Mapping[str, Any]) -> Schema:
         """Read a schema from a request, a response or a record. Raises RegistryError if a field is malformed."""
         type_, text = fields.get("schemaType") or AVRO, fields.get("schema") or ""
         references = fields.get("references") or ()
@@ -60,7 +60,7 @@ class Schema(NamedTuple):
         """Return the text on several lines, for people to read."""
         try:
             return json.dumps(json.loads(self.text), indent=2, ensure_ascii=False)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return self.text.rstrip()
 
     def digest(self) -> bytes:

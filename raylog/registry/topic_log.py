@@ -14,7 +14,7 @@ import uuid
 from collections.abc import Awaitable, Callable
 from datetime import timedelta
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from kio.schema.errors import ErrorCode
 
@@ -33,8 +33,7 @@ from raylog.registry.records import Pair
 from raylog.registry.replay import FETCH, METADATA, METADATA_REQUEST, PRODUCER_ID, Replay
 from raylog.registry.state import RegistryState
 
-T = TypeVar("T")
-Plan = Callable[[RegistryState], Awaitable[tuple[list[Pair], T]]]
+type Plan[T] = Callable[[RegistryState], Awaitable[tuple[list[Pair], T]]]
 """Returns the records of a change, and its result. It may be called several times."""
 
 _PRODUCE, _CREATE_TOPICS, _ALTER_CONFIGS = (0, 9), (19, 5), (44, 1)
@@ -84,7 +83,7 @@ class TopicLog:
         await asyncio.wait([read])
         read.result()
 
-    async def change(self, plan: Plan[T]) -> T:
+    async def change[T](self, plan: Plan[T]) -> T:
         """Append the records that ``plan`` computes from the registry's state, and return the plan's result. Before a
         write, ``_schemas`` is created, its settings are corrected, and a new lineage is started, if necessary.
 
@@ -120,7 +119,7 @@ class TopicLog:
         self._reader.close()
         self._writer.close()
 
-    async def _write(self, plan: Plan[T]) -> tuple[list[Pair], T] | None:
+    async def _write[T](self, plan: Plan[T]) -> tuple[list[Pair], T] | None:
         """Plan a change on the current state and append it. Return the plan's records and result, or None if planning
         takes so long that it would delay other changes."""
         async with self._writing:

@@ -67,7 +67,7 @@ class DefaultPolicy(ScalingPolicy):
     It keeps a history, so a policy that builds on it should pass it every observation."""
 
     # Private, and without a constructor, so that subclasses are free in their own.
-    __window: "Window | None" = None
+    __window: Window | None = None
     __wanted = 0
 
     def decide(self, cluster: Observation) -> float:

@@ -101,7 +101,7 @@ class PolicyProcess:
         except TimeoutError:
             self.close()
             raise PolicyTimeoutError(f"did not {verb} within {timeout_s:g} s") from None
-        except (OSError, ValueError):
+        except OSError, ValueError:
             response = None
         match response:
             case {"nodes": int(nodes)}:

@@ -63,7 +63,7 @@ def checked_options(options: Mapping[str, object]) -> dict[str, object]:
     for option, value in options.items():
         try:
             json.dumps({option: value})
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             raise InvalidError(
                 f"The scaling policy's option '{option}' may contain only numbers, text, booleans, lists and tables: "
                 "put dates and times in quotes."
@@ -79,7 +79,7 @@ def _source_of(path: Path) -> str:
             return decode_source(data)
     except OSError as error:
         raise InvalidError(f"Cannot read the scaling policy {path} ({error.strerror}): check its path.") from None
-    except (SyntaxError, ValueError):
+    except SyntaxError, ValueError:
         raise InvalidError(f"The scaling policy {path} is not Python source: save it as UTF-8 text.") from None
     raise InvalidError(
         f"The scaling policy {path} exceeds {_SOURCE_BYTES_MAX >> 10} KiB: install it as a module, and name it as "

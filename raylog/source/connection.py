@@ -70,7 +70,7 @@ class SourceConnection(FrameProtocol):
     @classmethod
     async def open(
         cls, address: HostPort, access: Access, resolve_access: AccessResolver, *, max_frame_bytes: int
-    ) -> "SourceConnection":
+    ) -> SourceConnection:
         """Connect and authenticate. ``resolve_access`` supplies the credentials for later re-authentication.
 
         Raises RetryError if the broker is unavailable, and InvalidError if it rejects the credentials.

@@ -4,7 +4,7 @@ import asyncio
 from collections import defaultdict, deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import groupby
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from kio.schema.errors import ErrorCode
 from kio.schema.types import TopicName
@@ -28,7 +28,6 @@ from raylog.protocol.kafka.records import (
 from raylog.protocol.values import NO_THROTTLE, broker_id, i8, i16, i32, i64, ms, records, topic_name, transactional_id
 from raylog.source.cluster import NOT_LEADER_ERRORS, SourceCluster
 
-T = TypeVar("T")
 EARLIEST: Final = -2
 LATEST: Final = -1
 """The special ListOffsets timestamps for the start and the end of a partition's log."""
@@ -37,7 +36,7 @@ Place = tuple[str, int]
 """A topic's name and a partition's number."""
 
 
-def by_topic(parts: Iterable[tuple[Place, T]]) -> Iterator[tuple[TopicName, tuple[T, ...]]]:
+def by_topic[T](parts: Iterable[tuple[Place, T]]) -> Iterator[tuple[TopicName, tuple[T, ...]]]:
     """Group consecutive per-partition entries of a request by topic, preserving their order."""
     for topic, neighbours in groupby(parts, key=lambda each: each[0][0]):
         yield topic_name(topic), tuple([part for _, part in neighbours])

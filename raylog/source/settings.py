@@ -140,7 +140,7 @@ class Access:
         return self.properties.text("client.id", _CLIENT_ID)
 
     @classmethod
-    def of(cls, settings: Mapping[str, str]) -> "Access":
+    def of(cls, settings: Mapping[str, str]) -> Access:
         """Build the TLS context and credentials from a link's client settings, reading secrets from this node's
         environment variables and files. Raises InvalidError if a secret is missing or a file is unusable."""
         properties = _properties_of({name: _resolve_value(name, value) for name, value in settings.items()})

@@ -47,7 +47,7 @@ class ErasureStatus:
         return _encode(**asdict(self))
 
     @classmethod
-    def decode(cls, data: bytes) -> "ErasureStatus":
+    def decode(cls, data: bytes) -> ErasureStatus:
         with _decoding(data) as values:
             leaders = tuple(LeaderId(int(each)) for each in values.pop("leaders"))
             return cls(leaders=leaders, **{name: int(value) for name, value in values.items()})
@@ -68,7 +68,7 @@ class ErasureOrder:
         return _encode(objects=dict(self.objects.folders), ranges=_rows(self.ranges.items()), **urgency)
 
     @classmethod
-    def decode(cls, data: bytes) -> "ErasureOrder":
+    def decode(cls, data: bytes) -> ErasureOrder:
         with _decoding(data) as values:
             objects = KeySet({folder: _unpacked(text) for folder, text in values["objects"].items()})
             return cls(objects=objects, ranges=_pairs(values["ranges"]), is_urgent=bool(values.get("urgent")))
@@ -88,13 +88,13 @@ class PartlyUsed(NamedTuple):
 class ErasureLedger:
     """What one survey passes to the next, so that no object is read again while its use is unchanged."""
 
-    bodies: dict[str, tuple["array[int]", "array[int]"]] = field(default_factory=dict)
+    bodies: dict[str, tuple[array[int], array[int]]] = field(default_factory=dict)
     """By folder, the ascending numbers of the objects in use, and the total size of each one's batches. If only
     batches of coordinators' logs are unused, those are not counted."""
     partly_used: dict[str, PartlyUsed] = field(default_factory=dict)
     heads: dict[TopicPartition, tuple[int, int]] = field(default_factory=dict)
     """For each partition whose first row begins with deleted records: the log start offset and time when first seen."""
-    overflow: dict[str, tuple["array[int]", "array[int]", "array[int]"]] = field(default_factory=dict)
+    overflow: dict[str, tuple[array[int], array[int], array[int]]] = field(default_factory=dict)
     """By folder, the ascending numbers, unused bytes and times of discovery of further objects with deleted records. A
     deleted topic may have shared every object, and an entry of ``partly_used`` takes 20 times as much memory."""
 
@@ -154,7 +154,7 @@ class ErasureLedger:
         )
 
     @classmethod
-    def decode(cls, data: bytes) -> "ErasureLedger":
+    def decode(cls, data: bytes) -> ErasureLedger:
         with _decoding(data) as values:
             return cls(
                 bodies={folder: (_unpacked(a), _unpacked(b)) for folder, (a, b) in values["bodies"].items()},
@@ -174,16 +174,16 @@ async def read_status(store: ObjectStore) -> ErasureStatus | None:
     """Return the latest survey's summary, or None if it is missing or unreadable. Raises RetryError."""
     try:
         return ErasureStatus.decode(await store.get(ERASURE_STATUS_KEY, priority=Priority.BACKGROUND))
-    except (NotFoundError, CorruptError):
+    except NotFoundError, CorruptError:
         return None
 
 
-def _append(columns: Sequence["array[int]"], *row: int) -> None:
+def _append(columns: Sequence[array[int]], *row: int) -> None:
     for column, value in zip(columns, row, strict=True):
         column.append(value)
 
 
-def _find(columns: Sequence["array[int]"] | None, number: int) -> list[int]:
+def _find(columns: Sequence[array[int]] | None, number: int) -> list[int]:
     """Return the other values of the row that begins with ``number``, or an empty list."""
     if columns and (place := bisect_left(columns[0], number)) < len(columns[0]) and columns[0][place] == number:
         return [column[place] for column in columns[1:]]
@@ -209,11 +209,11 @@ def _decoding(data: bytes) -> Iterator[dict[str, Any]]:
         raise CorruptError(f"An object under 'erasure/' is damaged, until the next survey: {error}") from error
 
 
-def _packed(numbers: "array[int]") -> str:
+def _packed(numbers: array[int]) -> str:
     return b64encode(numbers).decode()
 
 
-def _unpacked(text: str) -> "array[int]":
+def _unpacked(text: str) -> array[int]:
     return array("Q", b64decode(text))
 
 

@@ -144,7 +144,7 @@ class FencedLog:
 
     async def open(
         self, checkpoint: Checkpoint | None, before_takeover: Callable[[], Awaitable[None]] | None = None
-    ) -> AsyncGenerator[Slot, None]:
+    ) -> AsyncGenerator[Slot]:
         """Replay the slots after ``checkpoint`` (all slots if it is None), then take over the log.
 
         Yields the slots in log order, skipping late writes by fenced writers. The empty slots with which earlier

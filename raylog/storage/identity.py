@@ -51,7 +51,7 @@ class Identity:
         return encode_fields({"id": self.bucket_id, "copied_epochs": dict(self.copied_epochs)})
 
     @classmethod
-    def decode(cls, data: bytes) -> "Identity":
+    def decode(cls, data: bytes) -> Identity:
         """Decode the JSON object that holds a bucket's random id. Raises CorruptError."""
         with decoded_fields(data) as values:
             return cls(bucket_id=str(values["id"]), copied_epochs=_epochs(values["copied_epochs"]))
@@ -101,7 +101,7 @@ class CopyRecord:
         )
 
     @classmethod
-    def decode(cls, data: bytes) -> "CopyRecord":
+    def decode(cls, data: bytes) -> CopyRecord:
         """Decode the JSON record in which a backup names its source. Raises CorruptError."""
         with decoded_fields(data, _UNFINISHED_VERSION) as values:
             return cls(
@@ -209,9 +209,9 @@ def is_same_bucket(recorded: BucketRef, present: BucketRef) -> bool:
         return False
     try:
         return old.parent.samefile(new.parent) or Identity.decode(old.read_bytes()).bucket_id != present.bucket_id
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return True
-    except (OSError, CorruptError):
+    except OSError, CorruptError:
         return False
 
 

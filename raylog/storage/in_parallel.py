@@ -2,15 +2,11 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
-from typing import TypeVar
 
 from raylog.model.runtime.tasks import gather, wait_and_discard
 
-T = TypeVar("T")
-R = TypeVar("R")
 
-
-async def in_parallel(work: Callable[[T], Awaitable[R]], items: Iterable[T], *, concurrency: int) -> list[R]:
+async def in_parallel[T, R](work: Callable[[T], Awaitable[R]], items: Iterable[T], *, concurrency: int) -> list[R]:
     """Apply ``work`` to up to ``concurrency`` items at a time, and return the results in order. The first error cancels
     the remaining calls and is raised."""
     places = asyncio.Semaphore(concurrency)

@@ -56,12 +56,12 @@ class PageRef(NamedTuple):
 @dataclass(frozen=True, slots=True)
 class Page:
     height: int
-    entries: "array[int]"
+    entries: array[int]
     """The fields of all entries, one entry after another."""
-    aborted: "array[int]"
+    aborted: array[int]
     """The same for the aborted transactions, which are ordered by the offset of their marker."""
 
-    def column(self, name: str) -> "array[int]":
+    def column(self, name: str) -> array[int]:
         """Return one field of every entry, by its name in ``PageRef``."""
         return self.entries[PageRef._fields.index(name) :: ENTRY_FIELDS]
 

@@ -15,18 +15,18 @@ class KeySet:
     """An immutable set of keys. ``folders`` maps each folder, with its trailing slash, to its object numbers in
     ascending order."""
 
-    def __init__(self, folders: Mapping[str, "array[int]"]) -> None:
+    def __init__(self, folders: Mapping[str, array[int]]) -> None:
         self.folders = folders
 
     @classmethod
-    def of(cls, keys: Iterable[str]) -> "KeySet":
+    def of(cls, keys: Iterable[str]) -> KeySet:
         builder = KeySetBuilder()
         for key in keys:
             builder.add(key)
         return builder.build()
 
     @classmethod
-    def union(cls, sets: Iterable["KeySet"]) -> "KeySet":
+    def union(cls, sets: Iterable[KeySet]) -> KeySet:
         found: dict[str, list[array[int]]] = defaultdict(list)
         for each in sets:
             for folder, numbers in each.folders.items():
@@ -80,6 +80,6 @@ class KeySetBuilder:
         return KeySet(dict(sorted(self._folders.items())))
 
 
-def _merged(parts: Sequence["array[int]"]) -> "array[int]":
+def _merged(parts: Sequence[array[int]]) -> array[int]:
     """Merge ascending numbers without holding them as Python objects."""
     return parts[0] if len(parts) == 1 else array("Q", (number for number, _ in groupby(merge(*parts))))

@@ -42,7 +42,7 @@ class LogReplay:
         self.writer_id = b"" if checkpoint is None else checkpoint.writer_id
         """The writer that holds the log at ``epoch``."""
 
-    async def slots(self) -> AsyncGenerator[Slot, None]:
+    async def slots(self) -> AsyncGenerator[Slot]:
         """Yield the slots from ``next_slot`` to the end of the log, skipping late writes by fenced writers.
 
         Raises RetryError if the garbage collector deletes a slot during the replay. Also raises CorruptError.

@@ -11,7 +11,7 @@ request.
 
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from raylog.model.errors import AlreadyExistsError, CorruptError, NotFoundError, RetryError
 from raylog.model.limits.storage import LogLimits
@@ -34,7 +34,6 @@ from raylog.storage.stores.object_store import ObjectMeta, ObjectStore, Priority
 from raylog.storage.stores.race import hedge_running, hedged
 
 _HEADER_READS_MIN: Final = 4
-_T = TypeVar("_T")
 
 
 class LogStore:
@@ -128,7 +127,7 @@ class LogStore:
         limits = self.limits
         return await hedge_running(read, limits.hedge_s, lambda: self.read_slot(found), more=limits.hedges)
 
-    async def list_slots(self, above: int) -> AsyncGenerator[tuple[int, ObjectMeta], None]:
+    async def list_slots(self, above: int) -> AsyncGenerator[tuple[int, ObjectMeta]]:
         """Yield the slots with numbers greater than ``above`` in ascending order, fetching pages on demand."""
         prefix = log_prefix(self.prefix)
         delay_s = self.limits.retry_delay_s_min
@@ -186,10 +185,10 @@ class LogStore:
         found = await self._retry_forever("list", self.prefix, lambda: checkpoint_from(self.store, self.prefix, slot))
         return found is not None
 
-    async def _hedged(self, read: Callable[[], Coroutine[Any, Any, _T]]) -> _T:
+    async def _hedged[T](self, read: Callable[[], Coroutine[Any, Any, T]]) -> T:
         return await hedged(self.limits.hedge_s, read, more=self.limits.hedges)
 
-    async def _retry_forever(self, request: str, key: str, call: Callable[[], Awaitable[_T]]) -> _T:
+    async def _retry_forever[T](self, request: str, key: str, call: Callable[[], Awaitable[T]]) -> T:
         delay_s = self.limits.retry_delay_s_min
         while True:
             try:

@@ -274,7 +274,7 @@ def decode_content(data: bytes) -> Content:
         raise CorruptError(f"A marker object cannot be decoded: {error}") from error
 
 
-def _big_endian(numbers: "array[int]") -> "array[int]":
+def _big_endian(numbers: array[int]) -> array[int]:
     """Convert from the machine's byte order to that of the format, or back."""
     if sys.byteorder == "big":
         return numbers

@@ -11,7 +11,7 @@ might bring back a revoked user.
 import json
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import asdict
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from uuid import UUID
 
 from raylog.model.errors import CorruptError, NewerFormatError, NotFoundError
@@ -41,8 +41,6 @@ from raylog.storage.stores.object_store import ObjectStore
 VERSION: Final = 1
 _SEQUENCE_BITS: Final = 32
 _RANDOM_BITS: Final = 63
-
-T = TypeVar("T")
 
 
 def replicated_state_key(controller_epoch: int, sequence: int) -> str:
@@ -180,7 +178,7 @@ def _object(key: str, meta: bytes, rng: Random) -> list[Buffer]:
     return encode_state(SlotKind.STANDBY, number=number_of(key), epoch=LogEpoch(0), writer_id=writer_id, state=meta)
 
 
-def _decoded(data: bytes, key: str, build: Callable[[dict[str, Any]], T]) -> T:
+def _decoded[T](data: bytes, key: str, build: Callable[[dict[str, Any]], T]) -> T:
     _, meta = decode_state(SlotKind.STANDBY, data, key)
     try:
         values = json.loads(meta)

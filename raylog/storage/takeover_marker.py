@@ -36,7 +36,7 @@ class TakeoverMarker:
         return json.dumps(asdict(self), sort_keys=True).encode()
 
     @classmethod
-    def decode(cls, data: bytes) -> "TakeoverMarker | None":
+    def decode(cls, data: bytes) -> TakeoverMarker | None:
         """Return None if the data is damaged."""
         with suppress(ValueError, KeyError, TypeError, OverflowError):
             values = json.loads(data)

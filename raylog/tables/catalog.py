@@ -41,7 +41,7 @@ Namespace = tuple[str, ...]
 """The levels of a catalog namespace, outermost first."""
 
 
-def open_catalog(store: str, properties: Mapping[str, str]) -> tuple["Catalog", Namespace]:
+def open_catalog(store: str, properties: Mapping[str, str]) -> tuple[Catalog, Namespace]:
     """Return the catalog and the namespace of the cluster's tables. ``store`` is the bucket's URL.
 
     Raises InvalidError if the catalog is missing or misconfigured.
@@ -65,7 +65,7 @@ def open_catalog(store: str, properties: Mapping[str, str]) -> tuple["Catalog", 
         raise InvalidError(f"The catalog for tables cannot be used: {error}") from error
 
 
-def is_s3_tables(catalog: "Catalog", namespace: Namespace) -> bool:
+def is_s3_tables(catalog: Catalog, namespace: Namespace) -> bool:
     """Return whether a namespace is in Amazon S3 Tables, which chooses its tables' locations, accepts no capitals in
     their names, and stops maintaining a table that has ``history.expire`` properties."""
     if any(_S3_TABLES.match(catalog.properties.get(name, "")) for name in (_WAREHOUSE, "glue.id")):
@@ -74,7 +74,7 @@ def is_s3_tables(catalog: "Catalog", namespace: Namespace) -> bool:
     return ask_glue is not None and bool(ask_glue(namespace[0]))
 
 
-def _levels(catalog: "Catalog", namespace: str) -> Namespace:
+def _levels(catalog: Catalog, namespace: str) -> Namespace:
     """Split a namespace such as ``prod.events`` at its dots, unless the catalog has one with that literal name."""
     from pyiceberg.exceptions import ForbiddenError, NoSuchNamespaceError
 
@@ -82,7 +82,7 @@ def _levels(catalog: "Catalog", namespace: str) -> Namespace:
         return (namespace,)
     try:
         catalog.load_namespace_properties((namespace,))
-    except (NoSuchNamespaceError, ForbiddenError):
+    except NoSuchNamespaceError, ForbiddenError:
         return tuple(namespace.split("."))
     return (namespace,)
 

@@ -37,7 +37,7 @@ _CRASHES: Final = "The task that decodes this record crashes or hangs."
 @dataclass(slots=True)
 class _Task:
     portion: Portion
-    future: "Future[Written]"
+    future: Future[Written]
     is_retry: bool = False
 
     @property
@@ -126,7 +126,7 @@ class CatchUp:
                     self._discard_abandoned(task.future.result())
                     self.tables.discard(task.future.result())
 
-    def _running(self, started: Iterable[_Task]) -> "set[Future[Written]]":
+    def _running(self, started: Iterable[_Task]) -> set[Future[Written]]:
         """Return the unfinished tasks. A task that has crashed is first repeated with the Python decoders."""
         running = set()
         for task in started:
@@ -137,7 +137,7 @@ class CatchUp:
                 running.add(task.future)
         return running
 
-    def _start(self, portion: Portion, tasks: Tasks, *, is_retry: bool = False, reason: str = "") -> "Future[Written]":
+    def _start(self, portion: Portion, tasks: Tasks, *, is_retry: bool = False, reason: str = "") -> Future[Written]:
         job = replace(self.tables.job(map(partition_of, portion.ranges)), is_python_only=is_retry, reason=reason)
         read = self.read_here if tasks is IN_PROCESS else self.read_in_task
         return tasks.start(partial(write_portion, job, read, portion.ranges, int(self.task_bytes_max * _OVERSIZE)))

@@ -9,7 +9,7 @@ from contextlib import suppress
 from functools import partial
 from os import SEEK_END
 from pkgutil import resolve_name
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 import pyarrow as pa
 from fsspec.caching import BaseCache  # type: ignore[import-untyped]
@@ -23,8 +23,6 @@ from raylog.model.runtime.logs import fields
 from raylog.model.text.urls import redact
 from raylog.tables.tasks import results
 
-T = TypeVar("T")
-R = TypeVar("R")
 CONCURRENT_FILES: Final = 8
 _WHOLE_FILE_BYTES: Final = 8 << 20
 """Up to this size, one request for a whole file is faster than several for its footer and some of its columns."""
@@ -38,7 +36,7 @@ _LOG: Final = logging.getLogger(__name__)
 class _Threads:
     width = CONCURRENT_FILES
 
-    def start(self, work: Callable[[], T]) -> "Future[T]":
+    def start[T](self, work: Callable[[], T]) -> Future[T]:
         return cast("Future[T]", ExecutorFactory.get_or_create().submit(work))
 
 
@@ -47,7 +45,7 @@ def is_local(location: str) -> bool:
     return location.startswith("file:") or "://" not in location
 
 
-def overlapped(work: Callable[[T], R], items: Iterable[T], location: str) -> Iterator[R]:
+def overlapped[T, R](work: Callable[[T], R], items: Iterable[T], location: str) -> Iterator[R]:
     """Yield ``work(item)`` for each item in order. At most ``CONCURRENT_FILES`` results are in progress or waiting.
 
     ``location`` is that of the table, or of one of its files. The work runs in pyiceberg's threads, so it must not
@@ -113,7 +111,7 @@ class BucketFileIO(PyArrowFileIO):  # type: ignore[misc]
         if strategy := self.properties.get(S3_RETRY_STRATEGY_IMPL):
             try:
                 options["retry_strategy"] = resolve_name(strategy)()
-            except (ImportError, AttributeError):  # pyiceberg has warned of it
+            except ImportError, AttributeError:  # pyiceberg has warned of it
                 return files
         return S3FileSystem(**options | {"allow_delayed_open": True})
 

@@ -70,7 +70,7 @@ class Gaps:
         partitions: Iterable[tuple[int, Partition | None]],
         reported: Mapping[int, Baseline],
         now_ms: int,
-    ) -> tuple["Gaps", list[Gap]]:
+    ) -> tuple[Gaps, list[Gap]]:
         """Compare the table's offsets with all partitions of its topic. Return the state to store, and the new gaps.
 
         A partition's first baseline is the one that its leader has ``reported``, or else its current state.

@@ -99,7 +99,7 @@ class LastCommit:
     """The checksum of the offsets that a rollback has restored, until another engine commits."""
 
     @classmethod
-    def of(cls, properties: Mapping[str, str]) -> "LastCommit | None":
+    def of(cls, properties: Mapping[str, str]) -> LastCommit | None:
         if LAST_COMMIT not in properties:
             return None
         stored = json.loads(properties[LAST_COMMIT])

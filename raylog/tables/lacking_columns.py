@@ -78,7 +78,7 @@ class _Check:
     """The field ids to read."""
 
     @classmethod
-    def of(cls, holder: Holder, schema: Schema) -> "_Check":
+    def of(cls, holder: Holder, schema: Schema) -> _Check:
         *place, held = _fields(schema, holder.path)
         firsts = [_fields(schema, (*holder.place, one.name))[-1] for one in holder.firsts]
         read = [held, *firsts] if holder.column.sibling_of else [held]

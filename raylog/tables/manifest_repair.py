@@ -44,5 +44,5 @@ def repair_manifests(opened: TopicTable) -> None:
 def _repair(io: FileIO, file: DataFile) -> bool:
     try:
         return drop_partial_bounds(io, file)
-    except (FileNotFoundError, pa.ArrowInvalid):  # a lost or damaged file must not keep new records out of the table
+    except FileNotFoundError, pa.ArrowInvalid:  # a lost or damaged file must not keep new records out of the table
         return False

@@ -32,7 +32,7 @@ class Portion:
     def offset_count(self) -> int:
         return sum(at.end_offset - at.start_offset for at in self.ranges)
 
-    def divided(self, count: int) -> list["Portion"]:
+    def divided(self, count: int) -> list[Portion]:
         """Divide the portion, in order, into at most ``count`` parts."""
         parts: list[Split]
         if len(self.ranges) > 1:
@@ -54,17 +54,17 @@ class Hints:
     """The average size of recent records in memory."""
 
     @classmethod
-    def of(cls, properties: Mapping[str, str]) -> "Hints":
+    def of(cls, properties: Mapping[str, str]) -> Hints:
         try:
             return cls(**json.loads(properties[_PROPERTY]))
-        except (KeyError, TypeError, ValueError):
+        except KeyError, TypeError, ValueError:
             return cls()
 
     @property
     def properties(self) -> dict[str, str]:
         return {_PROPERTY: json.dumps(asdict(self))}
 
-    def after(self, portion: Portion, offsets: Mapping[int, int], records: int, size_bytes: int) -> "Hints":
+    def after(self, portion: Portion, offsets: Mapping[int, int], records: int, size_bytes: int) -> Hints:
         """Return the hints after a portion was read up to ``offsets``, and gave ``records`` of ``size_bytes``.
 
         The expansion falls only slowly, because a portion that is too large costs more than one that is too small.

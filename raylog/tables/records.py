@@ -20,13 +20,13 @@ NO_RECORDS: Final = pa.schema([SCHEMA.field(name) for name in _COLUMNS]).empty_t
 UNREADABLE_BATCH: Final = "The batch with the offsets"
 """The start of the reason that marks a rejected row as a raw batch, in every release."""
 
-Read = Callable[[Split], Generator[tuple[pa.Table, str], None, None]]
+Read = Callable[[Split], Generator[tuple[pa.Table, str]]]
 """A blocking form of ``read``."""
 
 
 def read_blocking(
     run: Callable[[Coroutine[Any, Any, Any]], Any], reader: SplitReader, split: Split
-) -> Generator[tuple[pa.Table, str], None, None]:
+) -> Generator[tuple[pa.Table, str]]:
     """Iterate over ``read``. ``run`` runs a coroutine on the reader's event loop, and waits for its result."""
     found = read(reader, split)
 
@@ -43,7 +43,7 @@ def read_blocking(
         run(close())
 
 
-async def read(reader: SplitReader, split: Split) -> AsyncGenerator[tuple[pa.Table, str], None]:
+async def read(reader: SplitReader, split: Split) -> AsyncGenerator[tuple[pa.Table, str]]:
     """Read the offset ranges in ``split`` from the bucket, and yield (Arrow table of records, error message) pairs.
 
     The message is normally empty. If a batch cannot be parsed, its table has one row with the raw batch, and the

@@ -32,7 +32,7 @@ def outcome_of(main: TopicTable, rejected: TopicTable | None, *, is_behind: bool
     try:
         if rejected is not None and (number := _row_count(rejected.table)):
             return replace(outcome, rejected_records=number, rejected_reason=_latest_reason(rejected.table))
-    except (OSError, ValueError):  # the offsets must be reported even so, or the topic would keep its records
+    except OSError, ValueError:  # the offsets must be reported even so, or the topic would keep its records
         return replace(outcome, rejected_records=None)
     return outcome
 
@@ -44,11 +44,11 @@ def _warnings(main: TopicTable, *, is_behind: bool) -> tuple[TableWarning, ...] 
         return None
     try:
         return (*missing, *unchecked_truncation(main), *lacking_columns(main))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
 
 
-def _row_count(table: "Table") -> int:
+def _row_count(table: Table) -> int:
     snapshot = table.current_snapshot()
     if snapshot is None:
         return 0
@@ -58,7 +58,7 @@ def _row_count(table: "Table") -> int:
     return int(table.scan(selected_fields=("offset",)).count())
 
 
-def _latest_reason(table: "Table") -> str:
+def _latest_reason(table: Table) -> str:
     """Return the first reason in the newest file of rejected records."""
     snapshot = table.current_snapshot()
     manifests = [] if snapshot is None else snapshot.manifests(table.io)

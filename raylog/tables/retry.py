@@ -179,7 +179,7 @@ def _write_again(job: Job, records: pa.Table) -> tuple[Written, _Reasons]:
     return writer.written, dict(chain.from_iterable(pairs))
 
 
-def _steps(files: "_RejectedFiles", move: Callable[[pa.Table], pa.Table]) -> Iterator[None]:
+def _steps(files: _RejectedFiles, move: Callable[[pa.Table], pa.Table]) -> Iterator[None]:
     """Retry every untried file. Yield after each commit to the table of rejected records."""
     while untried := files.untried():
         group: list[FileScanTask] = []
@@ -215,7 +215,7 @@ class _RejectedFiles:
         """The first half of the UUID in the name of a file whose records this request has tried."""
         return str(UUID(int=self.request << 64))[:19]
 
-    def untried(self) -> list["FileScanTask"]:
+    def untried(self) -> list[FileScanTask]:
         """Return the files that this request has not tried, those with the lowest offsets first."""
         table = self.rejected.table
         offset = table.schema().find_field("offset").field_id
@@ -224,7 +224,7 @@ class _RejectedFiles:
             key=lambda task: int.from_bytes((task.file.lower_bounds or {}).get(offset, b""), "little"),
         )
 
-    def read(self, task: "FileScanTask", columns: Sequence[str] = ()) -> Iterator[pa.Table]:
+    def read(self, task: FileScanTask, columns: Sequence[str] = ()) -> Iterator[pa.Table]:
         """Yield a file's rows in portions, except those that a user has deleted. pyiceberg would read it whole."""
         table, path = self.rejected.table, task.file.file_path
         is_live = np.ones(task.file.record_count, bool)
@@ -242,7 +242,7 @@ class _RejectedFiles:
                     yield pa.Table.from_batches(batches).filter(is_live[start:end]).combine_chunks()
                     batches, start, size = [], end, 0
 
-    def replace(self, old: Sequence["FileScanTask"], portions: Iterable[pa.Table], *, are_tried: bool = False) -> None:
+    def replace(self, old: Sequence[FileScanTask], portions: Iterable[pa.Table], *, are_tried: bool = False) -> None:
         target = self.rejected.target
         new = []
         for rows in filter(len, portions):

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 _PROPERTY: Final = "raylog.layout"
 
 
-def layout_of(metadata: "TableMetadata") -> Layout:
+def layout_of(metadata: TableMetadata) -> Layout:
     stored = json.loads(metadata.properties.get(_PROPERTY, "{}"))
     schema = metadata.schema()
     root = Layout.of(schema.as_arrow()).root
@@ -43,7 +43,7 @@ def layout_of(metadata: "TableMetadata") -> Layout:
     return Layout(root, stored.get("record_type", ""), partition_names, stored.get("has_raw_keys", False), key_fields)
 
 
-def evolve(change: "Transaction", layout: Layout) -> None:
+def evolve(change: Transaction, layout: Layout) -> None:
     """Give a table the ``layout``, which ``fit`` must have derived from its current one."""
     present = layout_of(change.table_metadata)
     if present == layout:
@@ -59,7 +59,7 @@ def evolve(change: "Transaction", layout: Layout) -> None:
     change.set_properties({_PROPERTY: json.dumps(stored, separators=(",", ":"))})
 
 
-def _set_schema(change: "Transaction", layout: Layout) -> None:
+def _set_schema(change: Transaction, layout: Layout) -> None:
     """pyiceberg's ``update_schema`` is unsuitable: it finds columns by dotted names, which are ambiguous in a map of
     structs that have a field ``value``."""
     metadata = change.table_metadata

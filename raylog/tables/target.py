@@ -50,7 +50,7 @@ class Target:
     def shape(self) -> Shape:
         return self.metadata.schema(), self.layout
 
-    def evolved(self, layout: Layout) -> "Target":
+    def evolved(self, layout: Layout) -> Target:
         """Return the table as it will be if the committer adopts ``layout`` next. This commits nothing."""
         change = Table((), self.metadata, "", self.io, None).transaction()
         evolve(change, layout)

@@ -8,11 +8,9 @@ from collections import deque
 from collections.abc import Callable, Generator, Iterable
 from concurrent.futures import Future
 from itertools import islice
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from raylog.model.errors import RetryError
-
-T = TypeVar("T")
 
 
 class CrashedError(RetryError):
@@ -25,7 +23,7 @@ class Tasks(Protocol):
         """The number of tasks that the caller may run at a time."""
         ...
 
-    def start(self, work: Callable[[], T]) -> "Future[T]":
+    def start[T](self, work: Callable[[], T]) -> Future[T]:
         """Start a task. The future has its result, its error or a CrashedError. Cancelling it ends the task."""
         ...
 
@@ -33,7 +31,7 @@ class Tasks(Protocol):
 class _InProcess:
     width = 1
 
-    def start(self, work: Callable[[], T]) -> "Future[T]":
+    def start[T](self, work: Callable[[], T]) -> Future[T]:
         done: Future[T] = Future()
         try:
             done.set_result(work())
@@ -46,7 +44,7 @@ IN_PROCESS: Final[Tasks] = _InProcess()
 """Runs work in the calling thread. For small amounts, this costs less than starting a task."""
 
 
-def results(tasks: Tasks, works: Iterable[Callable[[], T]]) -> Generator[T, None, None]:
+def results[T](tasks: Tasks, works: Iterable[Callable[[], T]]) -> Generator[T]:
     """Run ``works``, at most ``tasks.width`` at a time, and yield their results in order. A task that crashes is
     repeated once. An error, or closing the generator, cancels the remaining tasks."""
     waiting = iter(works)

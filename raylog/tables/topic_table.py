@@ -90,14 +90,14 @@ class Owner:
     def properties(self) -> dict[str, str]:
         return {_CLUSTER_ID: self.cluster_id, _TOPIC_ID: str(self.topic_id)}
 
-    def has(self, table: "Table") -> bool:
+    def has(self, table: Table) -> bool:
         return bool(self.properties.items() <= table.properties.items())
 
 
 class TopicTable:
     """An open Iceberg table. A commit fails if another writer has changed the table since it was opened."""
 
-    def __init__(self, table: "Table") -> None:
+    def __init__(self, table: Table) -> None:
         if (version := table.metadata.format_version) > _FORMAT_VERSION_MAX:
             raise InvalidError(
                 f"The table {'.'.join(table.name())} has Iceberg format version {version}, but Raylog writes only "
@@ -112,7 +112,7 @@ class TopicTable:
         """Properties to set in the next commit of offsets."""
 
     @classmethod
-    def find(cls, catalog: "Catalog", identifier: Identifier, owner: Owner) -> "tuple[TopicTable | None, Identifier]":
+    def find(cls, catalog: Catalog, identifier: Identifier, owner: Owner) -> tuple[TopicTable | None, Identifier]:
         """Return (table, identifier) for the Iceberg table of the topic ``owner``. The table is None if not yet
         created.
 
@@ -138,7 +138,7 @@ class TopicTable:
         return None, identifier
 
     @classmethod
-    def create(cls, catalog: "Catalog", identifier: Identifier, owner: Owner, schema: pa.Schema) -> "TopicTable":
+    def create(cls, catalog: Catalog, identifier: Identifier, owner: Owner, schema: pa.Schema) -> TopicTable:
         """Create an empty Iceberg table for the topic ``owner``, and its namespace if needed. Raises RetryError if
         another writer has just created the table.
 
@@ -146,7 +146,7 @@ class TopicTable:
         files of a renamed predecessor. Otherwise the catalog chooses the location, as S3 Tables always does.
         """
 
-        def created() -> "TopicTable":
+        def created() -> TopicTable:
             properties = {**_PROPERTIES, **owner.properties, OFFSETS: "{}"}
             warehouse, location = catalog.properties.get("warehouse", "").rstrip("/"), None
             if not is_s3_tables(catalog, identifier[:-1]):
@@ -189,7 +189,7 @@ class TopicTable:
         return Target(self.table.metadata.model_copy(update=update), self.table.io)
 
     @contextlib.contextmanager
-    def committing(self, offsets: Mapping[int, int]) -> Iterator["Transaction"]:
+    def committing(self, offsets: Mapping[int, int]) -> Iterator[Transaction]:
         """Open a transaction that stores ``offsets``, the next offset of each Kafka partition, and expires old Iceberg
         snapshots. The caller must add a snapshot, because only that makes concurrent writers conflict.
 
@@ -207,14 +207,14 @@ class TopicTable:
         expire_if_overdue(self.table)
 
     @contextlib.contextmanager
-    def fencing(self) -> Iterator["Transaction"]:
+    def fencing(self) -> Iterator[Transaction]:
         """Open a transaction that also adds an empty snapshot, so that it conflicts with any concurrent writer."""
         self._trim()
         with self.table.transaction() as change:
             yield change
             self._add_empty_snapshot(change)
 
-    def append(self, files: Sequence["DataFile"], offsets: Mapping[int, int]) -> None:
+    def append(self, files: Sequence[DataFile], offsets: Mapping[int, int]) -> None:
         """Commit data files together with the next offsets. Raises ConflictError."""
         with self.committing(offsets) as change:
             if files:
@@ -224,7 +224,7 @@ class TopicTable:
             else:
                 self._add_empty_snapshot(change)
 
-    def _add_empty_snapshot(self, change: "Transaction") -> None:
+    def _add_empty_snapshot(self, change: Transaction) -> None:
         """Add a snapshot that changes no file. If the table has none, DuckDB 2 cannot read pyiceberg's."""
         metadata, io = change.table_metadata, self.table.io
         current = metadata.current_snapshot()
@@ -263,7 +263,7 @@ class TopicTable:
         That is so after a commit by another engine, but not after a rollback, or after another Raylog writer's records
         or maintenance."""
 
-        def basis(table: "Table") -> tuple[object, ...]:
+        def basis(table: Table) -> tuple[object, ...]:
             metadata = table.metadata
             own = {name: value for name, value in table.properties.items() if name.startswith("raylog.")}
             return metadata.table_uuid, metadata.format_version, metadata.default_spec_id, own
@@ -324,7 +324,7 @@ class TopicTable:
         }
 
 
-def has_checked_bounds(table: "Table") -> bool:
+def has_checked_bounds(table: Table) -> bool:
     """Return whether the column bounds of all current files are known to be true."""
     current = table.current_snapshot()
     return current is None or table.properties.get(BOUNDS_CHECKED) == str(current.sequence_number or 0)
@@ -339,14 +339,14 @@ class _NoRetryCatalog:
     records the table's state (``raylog.tables.history``).
     """
 
-    def __init__(self, catalog: "Catalog") -> None:
+    def __init__(self, catalog: Catalog) -> None:
         self._catalog: Catalog = catalog._catalog if isinstance(catalog, _NoRetryCatalog) else catalog
         self.is_resuming = False
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._catalog, name)
 
-    def commit_table(self, table: "Table", requirements: Any, updates: Iterable[Any]) -> Any:
+    def commit_table(self, table: Table, requirements: Any, updates: Iterable[Any]) -> Any:
         changes = list(map(_replacing, updates))
         if added := [index for index, one in enumerate(changes) if isinstance(one, AddSnapshotUpdate)]:
             # The response to an earlier commit may have included a rollback.
@@ -368,7 +368,7 @@ class _NoRetryCatalog:
             raise ConflictError(f"The table has changed since it was opened: {error}") from error
 
 
-def _properties_after(table: "Table", updates: Iterable[Any]) -> dict[str, str]:
+def _properties_after(table: Table, updates: Iterable[Any]) -> dict[str, str]:
     properties = dict(table.properties)
     for update in updates:
         if isinstance(update, SetPropertiesUpdate):
@@ -391,7 +391,7 @@ def _replacing(update: Any) -> Any:
     return AddSnapshotUpdate(snapshot=update.snapshot.model_copy(update={"summary": replaced}))
 
 
-def _loaded(catalog: "Catalog", identifier: Identifier) -> "Table | None":
+def _loaded(catalog: Catalog, identifier: Identifier) -> Table | None:
     try:
         return catalog.load_table(identifier)
     except NoSuchTableError:
@@ -403,12 +403,12 @@ def _with_id(identifier: Identifier, topic_id: str) -> Identifier:
     return (*namespace, f"{name}_{table_name(topic_id)}")
 
 
-def _create_namespace(catalog: "Catalog", levels: Identifier) -> None:
+def _create_namespace(catalog: Catalog, levels: Identifier) -> None:
     """Create a namespace and its parents. Skip levels that exist or that only an administrator may create."""
     for end in range(1, len(levels) + 1):
         try:
             catalog.create_namespace(levels[:end])
-        except (NamespaceAlreadyExistsError, ForbiddenError):
+        except NamespaceAlreadyExistsError, ForbiddenError:
             pass
         except Exception:  # if two tables create it concurrently, a SQL catalog raises its database's error
             if not catalog.namespace_exists(levels[:end]):

@@ -44,7 +44,7 @@ class TopicTables:
 
     def __init__(
         self,
-        catalog: "Catalog",
+        catalog: Catalog,
         namespace: Namespace,
         topic: str,
         owner: Owner,

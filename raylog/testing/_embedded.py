@@ -3,15 +3,13 @@
 import asyncio
 import threading
 from collections.abc import Coroutine, Mapping
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 import uvloop
 
 from raylog.model.admin import NewTopic, TopicResult
 from raylog.testing._options import ClusterOptions
 from raylog.testing._supervisor import Supervisor
-
-T = TypeVar("T")
 
 CLUSTER_THREAD = "cluster"
 PATIENCE_S = 30.0
@@ -73,7 +71,7 @@ class EmbeddedCluster(ClusterOptions):
         results: list[TopicResult] = self.run(self._running.controller.create_topics([topic]))
         return results[0]
 
-    def run(self, work: Coroutine[Any, Any, T], timeout_s: float = PATIENCE_S) -> T:
+    def run[T](self, work: Coroutine[Any, Any, T], timeout_s: float = PATIENCE_S) -> T:
         """Run a coroutine on the cluster's event loop and return its result. Call this from another thread."""
         if self._loop is None:
             work.close()

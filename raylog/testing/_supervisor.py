@@ -8,7 +8,7 @@ import uuid
 from collections.abc import Callable, Coroutine
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from prometheus_client import CollectorRegistry
 
@@ -42,10 +42,8 @@ from raylog.storage.stores.store_url import open_store
 from raylog.storage.wals.wal_class import object_wals, open_wal, parse_wal_class
 from raylog.testing._options import ClusterOptions
 
-T = TypeVar("T")
 
-
-def as_it_travels(value: T) -> T:
+def as_it_travels[T](value: T) -> T:
     """Return a copy of the value made by pickling, as in a Ray call, so that roles in one process share no state."""
     copy: T = pickle.loads(pickle.dumps(value))
     return copy

@@ -64,7 +64,7 @@ def encode_avro(schema: Resolved, value: object) -> bytes:
 class AvroEncoder:
     """Encodes many values with one schema. The methods raise InvalidError with a clause that gives the reason."""
 
-    def __init__(self, schema: Resolved, converter: "type[JsonConverter] | None" = None) -> None:
+    def __init__(self, schema: Resolved, converter: type[JsonConverter] | None = None) -> None:
         self._converter = converter or JsonConverter
         self._named: dict[str, Any] = {}
         try:
@@ -129,7 +129,7 @@ class JsonConverter:
             if self._reads_defaults and schema["type"] in ("bytes", "fixed") and isinstance(value, str):
                 return _checked(schema, value.encode("latin-1"))
             return _checked(schema, _underlying(schema, value))
-        except (ValueError, ArithmeticError):
+        except ValueError, ArithmeticError:
             raise _MismatchError(path, f"must be {_expected(schema)}") from None
 
     def schema_of(self, type_: Any) -> Schema:

@@ -50,7 +50,7 @@ def is_unbounded(schema: Any, named: Mapping[str, Any]) -> bool:
 
     try:
         takes_no_bytes(schema)
-    except (_UnboundedError, RecursionError):
+    except _UnboundedError, RecursionError:
         return True
     return False
 

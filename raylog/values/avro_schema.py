@@ -80,7 +80,7 @@ class AvroSchema:
     def native(self) -> NativeDecoder:
         return avro_decoder(self._parsed, self._parsed.get(_NAMED, {}), self.fields, has_any_year=False)
 
-    def of_all(self, _: bytes) -> tuple["AvroSchema", int]:
+    def of_all(self, _: bytes) -> tuple[AvroSchema, int]:
         """Stand in for a schema registry lookup when all record values use this schema.
 
         Always returns (this schema, 0). The 0 is the byte position of the Avro data, as these values have no schema id

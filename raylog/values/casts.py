@@ -6,7 +6,7 @@ truncated to microseconds.
 
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -73,11 +73,7 @@ def _check_rounded(values: pa.Array, made: pa.Array, *, may_round: bool) -> None
         raise ValueError(f"The number {values.filter(wrong)[0]} has more digits than fit, or is too large.")
 
 
-ValuesT = TypeVar("ValuesT", bound=Any)
-"""A Python list or an Arrow array."""
-
-
-def converted(
+def converted[ValuesT: Any](
     values: ValuesT, convert: Callable[[ValuesT], pa.Array], null: ValuesT, misfits: dict[int, str], first: int = 0
 ) -> Iterator[pa.Array]:
     """Apply ``convert`` to ``values``, and yield the results as Arrow arrays, with null for each value that fails.

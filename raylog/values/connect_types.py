@@ -88,7 +88,7 @@ def _logical(name: object, parameters: Any) -> Shape | None:
         return None if found is None else Shape(scalar=found.column, encoding=str(name))
     try:
         scale, precision = int(parameters["scale"]), int(parameters.get("connect.decimal.precision", DIGITS_MAX))
-    except (TypeError, KeyError, ValueError, OverflowError):
+    except TypeError, KeyError, ValueError, OverflowError:
         return None
     digits = min(max(precision - min(scale, 0), scale, 1), DIGITS_MAX)
     column = pa.decimal128(digits, max(scale, 0)) if abs(scale) <= DIGITS_MAX else pa.string()

@@ -49,7 +49,7 @@ class ExactAvro:
         self.fields = field.type
 
     @cached_property
-    def fallback(self) -> "ExactAvro":
+    def fallback(self) -> ExactAvro:
         """The decoder that also accepts decimals with more digits than their column type."""
         return ExactAvro(self._declared, self.named, is_fallback=True)
 

@@ -50,7 +50,7 @@ _SURROGATE: Final = re.compile("[\ud800-\udfff]")
 class Shredder:
     """Converts the values at one position of many JSON documents, and remembers the types that they had."""
 
-    def __init__(self, shape: Shape, parent: "Shredder | None" = None) -> None:
+    def __init__(self, shape: Shape, parent: Shredder | None = None) -> None:
         self._shape = shape
         self._root: Shredder = parent._root if parent else self
         self._depth: int = parent._depth + 1 if parent else 0

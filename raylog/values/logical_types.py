@@ -122,7 +122,7 @@ def _converted(values: pa.Array, convert: Callable[[Any], object]) -> list[Any]:
     for value in values.to_pylist():
         try:
             made.append(None if value is None else convert(value))
-        except (ValueError, TypeError, ArithmeticError):
+        except ValueError, TypeError, ArithmeticError:
             made.append(None)
     return made
 

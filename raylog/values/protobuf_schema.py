@@ -182,7 +182,7 @@ class _ExactMessage(_MessageSchema):
         return MessageSizes(self._class.DESCRIPTOR, self.fields)
 
     @cached_property
-    def fallback(self) -> "_ExactMessage":
+    def fallback(self) -> _ExactMessage:
         """The decoder that also accepts timestamps beyond the range of 64-bit nanoseconds."""
         return _ExactMessage(self._class.DESCRIPTOR, is_fallback=True)
 

@@ -27,7 +27,7 @@ _BLOCK_BYTES: Final = 1 << 18
 class _Field(NamedTuple):
     size_bytes: int
     """The memory for one occurrence."""
-    inner: "dict[int, _Field] | None"
+    inner: dict[int, _Field] | None
     """The fields of a message, by number."""
     packed_bytes: int
     """The least encoded size of an item of a packed field, or 0 if the field cannot be packed."""

@@ -25,16 +25,16 @@ class Shape:
     """Kafka Connect's name for the scalar's logical or primitive type, which says how it is encoded."""
     scale: int = 0
     """The scale of an encoded decimal."""
-    fields: Mapping[str, "Shape"] | None = None
-    values: "Shape | None" = None
+    fields: Mapping[str, Shape] | None = None
+    values: Shape | None = None
     """The shape of a map's values. Only objects without ``fields`` are maps."""
-    items: "Shape | None" = None
+    items: Shape | None = None
     is_pair: bool = False
     """Whether this is a map entry, which JSON holds as the array ``[key, value]``."""
     is_declared: bool = True
     """Whether the column should exist even if no value fills it."""
 
-    def field(self, name: str) -> "Shape":
+    def field(self, name: str) -> Shape:
         return (self.fields or {}).get(name, ANY)
 
     @property

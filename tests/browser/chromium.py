@@ -53,7 +53,7 @@ class Chromium:
         assert "error" not in said, said
         return said["result"]
 
-    async def open(self, url: str, *, size: tuple[int, int] = DESKTOP, scale: int = 1, is_dark: bool = False) -> "Page":
+    async def open(self, url: str, *, size: tuple[int, int] = DESKTOP, scale: int = 1, is_dark: bool = False) -> Page:
         """``scale`` is how many pixels of the screen, in each direction, a pixel of the page has."""
         target = (await self.ask("Target.createTarget", url="about:blank"))["targetId"]
         session = (await self.ask("Target.attachToTarget", targetId=target, flatten=True))["sessionId"]

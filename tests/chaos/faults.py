@@ -8,7 +8,6 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from random import Random
-from typing import TypeVar
 
 import psutil
 
@@ -21,8 +20,6 @@ from tests.chaos.machine import Machine
 from tests.chaos.workload import Workload, topics_of
 from tests.chaos.zones import ThreeZones
 from tests.harness.standby_controller import report_of
-
-T = TypeVar("T")
 
 _LEADER, _GATEWAY, _CONTROLLER = "LeaderActor", "GatewayActor", "ControllerActor"
 _ROLES = {"leader": _LEADER, "gateway": _GATEWAY, "controller": _CONTROLLER}
@@ -245,7 +242,7 @@ class Faults:
     def _one_of(self, name: str) -> list[psutil.Process]:
         return self._pick(self._cluster.processes(name))
 
-    def _pick(self, found: Sequence[T]) -> list[T]:
+    def _pick[T](self, found: Sequence[T]) -> list[T]:
         """Return one of the targets, if there are any, and time the fault from now."""
         self._hit_at = self._journal.now()
         return [self._rng.choice(found)] if found else []

@@ -90,7 +90,7 @@ class AiokafkaGroup(Client):
         )
         try:
             await asyncio.wait_for(consumer.start(), _JOIN_S_MAX)
-        except (KafkaError, TimeoutError):  # aiokafka does not retry its first requests, and the cluster may be down
+        except KafkaError, TimeoutError:  # aiokafka does not retry its first requests, and the cluster may be down
             await asyncio.sleep(_POLL_INTERVAL_S)
         else:
             await self._consume(consumer, self.journal.now() + self._rng.uniform(*_MEMBERSHIP_S))

@@ -25,7 +25,7 @@ class Outcomes:
     """For any reason other than a time-out, including a crashed worker."""
 
     @classmethod
-    def read(cls, path: Path) -> "Outcomes":
+    def read(cls, path: Path) -> Outcomes:
         return cls(**json.loads(path.read_text())) if path.exists() else cls()
 
     def write(self, path: Path) -> None:

@@ -154,7 +154,7 @@ class Step:
     def needs_history(self) -> bool:
         return self.name.startswith(("test-released", "test-package/builds"))
 
-    def seeded(self, digest: str) -> "Step":
+    def seeded(self, digest: str) -> Step:
         """Return the step with the seeds that belong to a hash."""
         return replace(self, arguments=tuple(word.replace(SEED, str(first_seed(digest))) for word in self.arguments))
 

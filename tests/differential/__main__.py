@@ -37,7 +37,7 @@ def main(arguments: Sequence[str]) -> int:
             parser.error("--mutation needs the name of a mutation in tests/sim.")
     try:
         seeds = options.seed or _new_seeds(options)
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         parser.error("Git cannot hash this tree: choose the seeds with --first.")
     with kafka_server() as kafka:
         return _run_all(seeds, kafka, options)

@@ -30,7 +30,7 @@ class Api(IntEnum):
 
     versions: range
 
-    def __new__(cls, key: int, first: int, last: int) -> "Api":
+    def __new__(cls, key: int, first: int, last: int) -> Api:
         api = int.__new__(cls, key)
         api._value_, api.versions = key, range(first, last + 1)
         return api

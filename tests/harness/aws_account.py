@@ -45,7 +45,7 @@ class _FileSystem(CloudFormationModel):
         return attr == "DNSName"
 
     @classmethod
-    def create_from_cloudformation_json(cls, *_: Any, **__: Any) -> "_FileSystem":
+    def create_from_cloudformation_json(cls, *_: Any, **__: Any) -> _FileSystem:
         return cls()
 
     def get_cfn_attribute(self, _name: str) -> str:

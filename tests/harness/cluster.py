@@ -25,9 +25,9 @@ from tests.harness.unexpected import Killed, raise_unexpected
 class _FaultSupervisor(Supervisor):
     writes_tables = True
     restarts_after = (Killed,)
-    _options: "InProcessCluster"
+    _options: InProcessCluster
 
-    def __init__(self, options: "InProcessCluster") -> None:
+    def __init__(self, options: InProcessCluster) -> None:
         super().__init__(options)
         self.leader_nodes: dict[int, int] = {}
         """The nodes of the leaders that have failed over."""

@@ -13,15 +13,13 @@ A cancelled request takes effect only if the underlying store has already execut
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 from raylog.model.errors import AlreadyExistsError, RetryError
 from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.clock import Clock, Random
 from raylog.storage.stores.latency_model import NO_LATENCY, LatencyModel, SlowStore
 from raylog.storage.stores.object_store import ObjectStore, Priority, Send
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -87,7 +85,7 @@ class FaultyStore(SlowStore):
         except AlreadyExistsError:
             return  # The conditional PUT correctly failed, and its caller has already timed out.
 
-    async def _taking(self, seconds: float, send: Send[T]) -> T:
+    async def _taking[T](self, seconds: float, send: Send[T]) -> T:
         fate, faults = self._rng.random(), self._faults
 
         async def arrive(store: ObjectStore) -> T:

@@ -101,7 +101,7 @@ class Connection:
         leaving = self.part(Api.LEAVE_GROUP, version, "MemberIdentity", member_id=member)
         return self.ask(Api.LEAVE_GROUP, version, "LeaveGroup", group_id=group, members=(leaving,))
 
-    def commit(self, group: str, topic: "Topic", offset: int, version: int = 9, **values: Any) -> ErrorCode:
+    def commit(self, group: str, topic: Topic, offset: int, version: int = 9, **values: Any) -> ErrorCode:
         key = Api.OFFSET_COMMIT
         part = self.part(
             key,
@@ -121,7 +121,7 @@ class Connection:
         assert (answered.topic_id if version >= 10 else answered.name) == (topic.id if version >= 10 else topic.name)
         return answered.partitions[0].error_code
 
-    def fetch(self, group: str, topics: list["Topic"] | None, version: int = 9) -> tuple[ErrorCode, list[Any]]:
+    def fetch(self, group: str, topics: list[Topic] | None, version: int = 9) -> tuple[ErrorCode, list[Any]]:
         key = Api.OFFSET_FETCH
         plural = "s" if version >= 8 else ""
         asked = topics and tuple(

@@ -77,7 +77,7 @@ class IdentityProvider:
         given = {name: value for name, value in said.items() if value is not None}
         return jwt.encode({"alg": "RS256", "kid": self.key.kid}, given, self.key)
 
-    def __enter__(self) -> "IdentityProvider":
+    def __enter__(self) -> IdentityProvider:
         self._thread.start()
         return self
 

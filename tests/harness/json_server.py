@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from threading import Thread
-from typing import Any, TypeVar
+from typing import Any
 
 
 class Answers:
@@ -22,11 +22,8 @@ class Answers:
         self.url = ""
 
 
-AnswersT = TypeVar("AnswersT", bound=Answers)
-
-
 @contextmanager
-def serving(answers: AnswersT) -> Iterator[AnswersT]:
+def serving[AnswersT: Answers](answers: AnswersT) -> Iterator[AnswersT]:
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
             answers.asked.append(self.path)

@@ -4,7 +4,6 @@ import contextlib
 import threading
 from collections.abc import Callable, Mapping, Sequence
 from itertools import pairwise
-from typing import TypeVar
 
 from confluent_kafka import Consumer, KafkaException, Message, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic, ResourceType
@@ -15,8 +14,6 @@ from raylog.client.offsets import begin_and_end
 _PARTITIONS = 4
 _EMPTY_POLLS_MAX = 120
 """One minute of polls. Missing records must fail an assertion before the test times out, as CI retries timeouts."""
-
-T = TypeVar("T")
 
 
 class Load:
@@ -55,7 +52,7 @@ class Load:
         self._progress = threading.Condition()
         self._thread = threading.Thread(target=self._run, daemon=True)
 
-    def __enter__(self) -> "Load":
+    def __enter__(self) -> Load:
         self._thread.start()
         return self
 
@@ -159,7 +156,7 @@ def broker_ports(bootstrap: str) -> dict[int, int]:
     return {id_: broker.port for id_, broker in admin.list_topics(timeout=30).brokers.items()}
 
 
-def until(reached: Callable[[], T], what: str, looks: int = 1200) -> T:
+def until[T](reached: Callable[[], T], what: str, looks: int = 1200) -> T:
     """Poll ``reached`` until its result is true, and return that result.
 
     Raise TimeoutError otherwise, which makes CI retry the test. If a lost or duplicated record would keep the condition
@@ -168,12 +165,12 @@ def until(reached: Callable[[], T], what: str, looks: int = 1200) -> T:
     return _poll(reached, looks, TimeoutError(f"it never happened: {what}"))
 
 
-def assert_eventually(holds: Callable[[], T], what: str, looks: int = 1200) -> T:
+def assert_eventually[T](holds: Callable[[], T], what: str, looks: int = 1200) -> T:
     """Poll like ``until``, but raise AssertionError, which CI never retries. Use this to check records or offsets."""
     return _poll(holds, looks, AssertionError(f"it never became true: {what}"))
 
 
-def _poll(reached: Callable[[], T], looks: int, failure: Exception) -> T:
+def _poll[T](reached: Callable[[], T], looks: int, failure: Exception) -> T:
     pause = threading.Event()
     for _ in range(looks):
         if found := reached():

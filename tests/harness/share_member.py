@@ -43,7 +43,7 @@ class ShareMember:
                 self.topic_id, self.partitions = assigned.topic_id, list(assigned.partitions)
         return answer
 
-    def join(self) -> "ShareMember":
+    def join(self) -> ShareMember:
         while (answer := self.beat(0)).error_code in ON_ITS_WAY:
             pass
         assert answer.error_code is ErrorCode.none, answer

@@ -31,7 +31,7 @@ class TcpBalancer(socketserver.ThreadingTCPServer):
             with suppress(OSError):
                 client.shutdown(socket.SHUT_RDWR)
 
-    def __enter__(self) -> "TcpBalancer":
+    def __enter__(self) -> TcpBalancer:
         threading.Thread(target=self.serve_forever, args=(0.02,), daemon=True).start()
         return self
 

@@ -27,7 +27,7 @@ def stored_text(schema: str) -> str | None:
     try:
         worker.check_new(Resolved(AVRO, schema))
         return worker.canonical(Resolved(AVRO, schema))
-    except (InvalidError, RecursionError):
+    except InvalidError, RecursionError:
         return None
 
 

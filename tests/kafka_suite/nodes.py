@@ -31,9 +31,9 @@ _free_ports = deque(range(FIRST_PORT, FIRST_PORT + 1000, 10))
 class Nodes(Supervisor):
     """Adds and removes nodes. As on Ray, the leader of a lost node restarts on another one."""
 
-    _options: "NodeCluster"
+    _options: NodeCluster
 
-    def __init__(self, options: "NodeCluster") -> None:
+    def __init__(self, options: NodeCluster) -> None:
         super().__init__(options)
         self._nodes: dict[int, Node] = {}
         self._gateways: dict[int, Gateway] = {}

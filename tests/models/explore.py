@@ -11,14 +11,12 @@ state are one from there on. So leave out of it what no step and no rule will lo
 
 from collections.abc import Hashable, Iterable
 from dataclasses import dataclass
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from tests.harness.python_gc import gc_paused
 
-State = TypeVar("State", bound=Hashable)
 
-
-class Model(Protocol[State]):
+class Model[State: Hashable](Protocol):
     @property
     def start(self) -> State: ...
 
@@ -32,7 +30,7 @@ class Model(Protocol[State]):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Explored(Generic[State]):
+class Explored[State: Hashable]:
     """What an exploration has found. A model whose rules hold has no ``broken_rule``, and then ``states`` is all of
     them."""
 
@@ -49,7 +47,7 @@ class Explored(Generic[State]):
         return "\n".join((f"{self.broken_rule}, after {len(steps)} steps:", *steps, f"The state is then {self.end}"))
 
 
-def explore(model: Model[State], *, states_max: int = 5_000_000) -> Explored[State]:
+def explore[State: Hashable](model: Model[State], *, states_max: int = 5_000_000) -> Explored[State]:
     """Go through all states of the model, the nearest first, up to one that breaks a rule. Raises OverflowError if
     there are more than ``states_max``, which take some GB: then nothing is known, and the model needs closer bounds."""
     came_by: dict[State, tuple[State, str] | None] = {model.start: None}
@@ -70,7 +68,7 @@ def explore(model: Model[State], *, states_max: int = 5_000_000) -> Explored[Sta
     return Explored(states=len(came_by))
 
 
-def _way(came_by: dict[State, tuple[State, str] | None], state: State) -> tuple[str, ...]:
+def _way[State: Hashable](came_by: dict[State, tuple[State, str] | None], state: State) -> tuple[str, ...]:
     steps = []
     while (origin := came_by[state]) is not None:
         state, step = origin

@@ -57,7 +57,7 @@ class Machine(NamedTuple):
     ended_s: float
 
     @classmethod
-    def of(cls, machine: Takeover, now_s: float) -> "Machine":
+    def of(cls, machine: Takeover, now_s: float) -> Machine:
         """Times that are too old to matter become equal, which keeps the number of states finite."""
         assert len(vars(machine)) == len(cls._fields) + 1, "every field but the zones is kept"
 

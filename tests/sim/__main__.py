@@ -38,7 +38,7 @@ def main(arguments: Sequence[str]) -> int:
         return max(_replay(seed, options.mutation, digest=options.digest) for seed in options.seed)
     try:
         first = first_seed(working_tree(ROOT)) if options.first is None else options.first
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         parser.error("Git cannot hash this tree: choose the seeds with --first.")
     count = _SEEDS if options.seeds is None and options.minutes == math.inf else options.seeds
     seeds = itertools.islice(sequence(MIXES[options.scenario], first), options.skip, None)

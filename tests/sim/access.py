@@ -55,7 +55,7 @@ _PARTITIONS = 2
 _NEVER_CREATED = "forbidden"
 
 
-def clients(cluster: SimCluster, world: World, client: Callable[[str], Client]) -> list["AclAdmin | QuotaAdmin"]:
+def clients(cluster: SimCluster, world: World, client: Callable[[str], Client]) -> list[AclAdmin | QuotaAdmin]:
     """Return the clients for the access control features of this run."""
     shape = cluster.shape.access
     limits_requests = shape.has_request_quota

@@ -126,7 +126,7 @@ class DeniedClient:
         try:
             async with asyncio.timeout(_CONNECT_S_MAX):
                 _, connection = await asyncio.get_running_loop().create_connection(_DeniedConnection, *self._address)
-        except (OSError, TimeoutError):
+        except OSError, TimeoutError:
             raise Gone from None
         connection.is_older_than_acls = not self._enforces_acls(table_of(connection.gateway))
         if not self._shape.has_sasl:

@@ -26,7 +26,7 @@ class AccessShape:
     """Whether those quotas include ``request_percentage``."""
 
     @classmethod
-    def drawn(cls, seed: str) -> "AccessShape":
+    def drawn(cls, seed: str) -> AccessShape:
         rng = Random(f"{seed}/access")
         has_acls = rng.random() < 0.3
         shape = cls(

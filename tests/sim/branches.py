@@ -37,7 +37,7 @@ class Branch:
     created: Created | None = None
 
 
-async def branch_once(run: "Run", rng: Random) -> Branch:
+async def branch_once(run: Run, rng: Random) -> Branch:
     """Try to create a branch at some time during the run's faults."""
     await asyncio.sleep(rng.uniform(0, run.trouble_s))
     branch = Branch(bucket=MemoryStore(run.clock), before=acknowledged_ends(run), created_ms=run.clock.wall_ms())
@@ -52,11 +52,11 @@ async def branch_once(run: "Run", rng: Random) -> Branch:
     return branch
 
 
-def acknowledged_ends(run: "Run") -> dict[Part, int]:
+def acknowledged_ends(run: Run) -> dict[Part, int]:
     return {part: run._acknowledged_end(part) for part in run.world.parts}
 
 
-async def try_to_create(run: "Run", process: Process, branch: Branch) -> None:
+async def try_to_create(run: Run, process: Process, branch: Branch) -> None:
     roles = run.cluster._roles
     try:
         branch.created = await create_branch(
@@ -76,7 +76,7 @@ async def try_to_create(run: "Run", process: Process, branch: Branch) -> None:
             run.world.odd(f"a branch could not be created: {error!r}")
 
 
-async def problems_of(run: "Run", branch: Branch) -> list[str]:
+async def problems_of(run: Run, branch: Branch) -> list[str]:
     """Describe the branch's missing objects, and its missing or surplus records."""
 
     async def parent(url: str) -> Any:

@@ -60,7 +60,7 @@ class Infrastructure:
     """The folders of the WAL class 'file'."""
 
     @classmethod
-    def new(cls, loop: SimLoop, seed: str, shape: Shape, trace: Trace) -> "Infrastructure":
+    def new(cls, loop: SimLoop, seed: str, shape: Shape, trace: Trace) -> Infrastructure:
         return cls(
             network=SimNetwork(loop, Random(f"{seed}/network"), trace),
             bucket=Bucket(loop, Random(f"{seed}/bucket"), trace, shape.disk_bytes),
@@ -526,7 +526,7 @@ class SimCluster:
         self.network.drop(process)
         self.seat.vacate(process)
 
-    def _ended(self, process: Process, main: "asyncio.Task[None]") -> None:
+    def _ended(self, process: Process, main: asyncio.Task[None]) -> None:
         if process.is_dead or main.cancelled():
             return
         error = main.exception()

@@ -115,7 +115,7 @@ class ControllerSeat:
         """Do nothing. A subclass may hold a response while the network is cut."""
 
 
-def settle(answer: "asyncio.Future[Any]", result: Any, error: RaylogError | None) -> None:
+def settle(answer: asyncio.Future[Any], result: Any, error: RaylogError | None) -> None:
     """Resolve a call's future, unless it is already done."""
     if answer.done():
         return

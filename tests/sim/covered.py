@@ -8,7 +8,7 @@ if TYPE_CHECKING:
     from tests.sim.pool import Outcome
 
 
-def covered_outcome(seed: str) -> tuple["Outcome", frozenset[str]]:
+def covered_outcome(seed: str) -> tuple[Outcome, frozenset[str]]:
     """Run a seed, and also return the functions and error branches that this process has reached."""
     error_branches.install()
     from tests.sim.pool import outcome_of

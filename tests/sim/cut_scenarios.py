@@ -49,7 +49,7 @@ class Follower:
         while True:
             try:
                 await self._write()
-            except (Gone, OSError):
+            except Gone, OSError:
                 self._broker = self._run.rng.choice(sorted(self._known))
                 self._connection = None
             await asyncio.sleep(0.1)

@@ -84,7 +84,7 @@ class _File:
 class SimSegment:
     """See ``SegmentFile``."""
 
-    def __init__(self, disk: "SimDisk", file: _File, name: str) -> None:
+    def __init__(self, disk: SimDisk, file: _File, name: str) -> None:
         self._disk = disk
         self._file = file
         self.name = name
@@ -217,7 +217,7 @@ class SimDisk:
 
     # The interface for the simulation
 
-    def offload(self) -> "SimOffload":
+    def offload(self) -> SimOffload:
         """Return an ``Offload`` for the calling process."""
         process = this_process()
         assert process is not None
@@ -303,10 +303,10 @@ class SimDisk:
             finally:
                 self._depth -= 1
 
-    def enter(self, work: "_Work") -> None:
+    def enter(self, work: _Work) -> None:
         self._works.append(work)
 
-    def leave(self, work: "_Work") -> bool:
+    def leave(self, work: _Work) -> bool:
         """Remove pending work. Return False if it has already run or been interrupted."""
         if work not in self._works:
             return False
@@ -315,7 +315,7 @@ class SimDisk:
 
 
 class _Work:
-    def __init__(self, disk: SimDisk, process: Process, call: Callable[[], Any], done: "asyncio.Future[Any]") -> None:
+    def __init__(self, disk: SimDisk, process: Process, call: Callable[[], Any], done: asyncio.Future[Any]) -> None:
         self._disk = disk
         self.process = process
         self.call = call
@@ -348,7 +348,7 @@ class SimOffload:
         self._disk = disk
         self._process = process
 
-    def __call__(self, work: Callable[[], Any], /) -> "asyncio.Future[Any]":
+    def __call__(self, work: Callable[[], Any], /) -> asyncio.Future[Any]:
         loop = self._disk.loop
         done: asyncio.Future[Any] = loop.create_future()
         item = _Work(self._disk, self._process, work, done)

@@ -52,7 +52,7 @@ async def _produce(run: Run, client: Client) -> None:
         client.hang_up()
 
 
-async def _order(order: "asyncio.Future[ErrorCode]") -> bool:
+async def _order(order: asyncio.Future[ErrorCode]) -> bool:
     """Await an admin request, and return whether it must be retried."""
     try:
         return await order not in (ErrorCode.none, ErrorCode.topic_already_exists, ErrorCode.unknown_topic_or_partition)

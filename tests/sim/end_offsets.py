@@ -86,7 +86,7 @@ async def _read_on(run: Run, client: Client, connection: Connection) -> None:
         await client.rest(0.1)
 
 
-def _send_fetch(connection: Connection, positions: list[int]) -> "asyncio.Future[Any]":
+def _send_fetch(connection: Connection, positions: list[int]) -> asyncio.Future[Any]:
     api = FETCH_BY_NAME
     partitions = tuple(
         part_of(api, "FetchPartition", partition=number, fetch_offset=offset, partition_max_bytes=1 << 20)
@@ -96,7 +96,7 @@ def _send_fetch(connection: Connection, positions: list[int]) -> "asyncio.Future
     return connection.send(api, "Fetch", max_wait=ms(300), min_bytes=1, topics=topics, forgotten_topics_data=())
 
 
-def _send_lookup(connection: Connection, partition: int) -> "asyncio.Future[Any]":
+def _send_lookup(connection: Connection, partition: int) -> asyncio.Future[Any]:
     asked = part_of(LIST_OFFSETS, "ListOffsetsPartition", partition_index=partition, timestamp=kafka.LATEST)
     topics = (part_of(LIST_OFFSETS, "ListOffsetsTopic", name=_TOPIC, partitions=(asked,)),)
     return connection.send(LIST_OFFSETS, "ListOffsets", replica_id=-1, isolation_level=0, topics=topics)

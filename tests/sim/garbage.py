@@ -54,7 +54,7 @@ class GarbageTasks:
         await told
 
     async def _life(
-        self, process: Process, led: frozenset[TopicPartition], served_ms: int | None, told: "asyncio.Future[None]"
+        self, process: Process, led: frozenset[TopicPartition], served_ms: int | None, told: asyncio.Future[None]
     ) -> None:
         error: RaylogError | None = None
         try:
@@ -75,6 +75,6 @@ class GarbageTasks:
                 self._failures.append(f"{process.name} ended with {error!r}")
         self._loop.later(_ANSWER_S, settle, told, None, error)
 
-    def _lost(self, told: "asyncio.Future[None]") -> None:
+    def _lost(self, told: asyncio.Future[None]) -> None:
         error = RetryError("The task that collects garbage was lost.")
         self._loop.later(_LOST_S, settle, told, None, error)

@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence, Set
 from contextlib import suppress
 from functools import partial
 from random import Random
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 from uuid import UUID
 
 from kio.schema.errors import ErrorCode
@@ -67,7 +67,7 @@ class Connection(FrameProtocol):
         self._last_id = 0
         self._under_way: dict[int, tuple[Api, asyncio.Future[Any]]] = {}
 
-    def send(self, api: Api, kind: str, /, **values: Any) -> "asyncio.Future[Any]":
+    def send(self, api: Api, kind: str, /, **values: Any) -> asyncio.Future[Any]:
         answer: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
         answer.add_done_callback(lambda done: done.cancelled() or done.exception())
         if self.is_closed:
@@ -91,7 +91,7 @@ class Connection(FrameProtocol):
         """Send a request and return its response. Raises Gone, after which the connection is unusable."""
         return await self.answer(self.send(api, kind, **values))
 
-    async def answer(self, answer: "asyncio.Future[Any]", seconds: float = _REQUEST_S_MAX) -> Any:
+    async def answer(self, answer: asyncio.Future[Any], seconds: float = _REQUEST_S_MAX) -> Any:
         try:
             async with asyncio.timeout(seconds):
                 return await answer
@@ -113,9 +113,6 @@ class Connection(FrameProtocol):
         self._under_way.clear()
 
 
-C = TypeVar("C", bound=Connection)
-
-
 class Client:
     """A client that uses any gateway that accepts connections."""
 
@@ -133,12 +130,12 @@ class Client:
             self._connection = await self.connect(Connection)
         return self._connection
 
-    async def connect(self, kind: type[C]) -> C:
+    async def connect[C: Connection](self, kind: type[C]) -> C:
         """Open a connection that the caller owns. Raises Gone."""
         try:
             async with asyncio.timeout(_REQUEST_S_MAX):
                 return (await asyncio.get_running_loop().create_connection(kind, *self.rng.choice(self._gateways)))[1]
-        except (OSError, TimeoutError):
+        except OSError, TimeoutError:
             raise Gone from None
 
     def hang_up(self) -> None:
@@ -181,7 +178,7 @@ def topic_data(api: Api, batches: Mapping[Part, bytes]) -> tuple[Any, ...]:
     return tuple(part_of(api, "TopicProduceData", name=name, partition_data=tuple(own)) for name, own in topics.items())
 
 
-def send_batch(connection: Connection, part: Part, records: bytes) -> "asyncio.Future[Any]":
+def send_batch(connection: Connection, part: Part, records: bytes) -> asyncio.Future[Any]:
     topics = topic_data(PRODUCE, {part: records})
     return connection.send(PRODUCE, "Produce", transactional_id=None, acks=-1, timeout=ms(3_000), topic_data=topics)
 

@@ -30,7 +30,7 @@ async def _start_promptly(process: Process) -> None:
 
 
 class SimKeeper:
-    def __init__(self, cluster: "SimCluster", rng: Random) -> None:
+    def __init__(self, cluster: SimCluster, rng: Random) -> None:
         self._cluster = cluster
         self._rng = rng
         self.stores: dict[Process, RetryingStore] = {}

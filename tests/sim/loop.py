@@ -25,7 +25,7 @@ from tests.harness.python_gc import gc_paused
 from tests.sim.request_faults import Fault, RequestFaults
 from tests.sim.trace import Trace
 
-_OWNER: contextvars.ContextVar["Process | None"] = contextvars.ContextVar("owner", default=None)
+_OWNER: contextvars.ContextVar[Process | None] = contextvars.ContextVar("owner", default=None)
 _EXECUTOR_S_MAX = 0.01
 
 
@@ -57,7 +57,7 @@ def _serial(future: Any) -> int:
 class Process:
     """A simulated process, which owns a role's tasks, callbacks and connections. A restarted role is a new process."""
 
-    def __init__(self, loop: "SimLoop", name: str, node: str) -> None:
+    def __init__(self, loop: SimLoop, name: str, node: str) -> None:
         self._loop = loop
         self.number = loop.next_serial()
         self.name = name
@@ -166,7 +166,7 @@ class SimLoop(VirtualLoop):
         self._serial += 1
         return self._serial
 
-    def create_future(self) -> "asyncio.Future[Any]":
+    def create_future(self) -> asyncio.Future[Any]:
         return SimFuture(loop=self)
 
     def make_ready(self, handles: list[Handle]) -> None:
@@ -189,7 +189,7 @@ class SimLoop(VirtualLoop):
         """Schedule a callback outside any process."""
         return self.call_later(delay_s, callback, *args, context=self.world())
 
-    def run_in_executor(self, executor: object, func: Callable[..., Any], *args: Any) -> "asyncio.Future[Any]":  # type: ignore[override]
+    def run_in_executor(self, executor: object, func: Callable[..., Any], *args: Any) -> asyncio.Future[Any]:  # type: ignore[override]
         done: asyncio.Future[Any] = self.create_future()
 
         def work() -> None:
@@ -262,7 +262,7 @@ class SimLoop(VirtualLoop):
                 step(now)
                 try:
                     context.run(handle.callback, *handle.args)
-                except (SystemExit, KeyboardInterrupt):
+                except SystemExit, KeyboardInterrupt:
                     raise
                 except BaseException as error:  # noqa: BLE001  (the loop continues, as in asyncio)
                     context.run(

@@ -110,7 +110,7 @@ def fence_look_after_the_reading() -> Iterator[None]:
     """A new writer serves the recovered WAL without checking whether an even newer writer has fenced it."""
     right = FileWal.recover
 
-    async def recover(self: FileWal) -> AsyncGenerator[Any, None]:
+    async def recover(self: FileWal) -> AsyncGenerator[Any]:
         with patch.object(self, "_check_not_above", lambda *_: None):
             async for entry in right(self):
                 yield entry
@@ -156,7 +156,7 @@ def in_order_acknowledgement() -> Iterator[None]:
         append.done = asyncio.get_running_loop().create_future()
         await self._acknowledge()
 
-    def slot_done(self: Flusher, done: "asyncio.Task[int]") -> None:
+    def slot_done(self: Flusher, done: asyncio.Task[int]) -> None:
         events = self._on_flushed.__self__  # type: ignore[union-attr]
         for task, cut, _ in self._slots:
             if task.done() and not task.cancelled() and task.exception() is None and not self._is_stopped:
@@ -196,7 +196,7 @@ def orphan_rule_of_the_writer() -> Iterator[None]:
     """A new writer immediately writes slots concurrently, although orphans may occupy their numbers."""
     right = FencedLog.open
 
-    async def open_log(self: FencedLog, *args: Any) -> AsyncGenerator[Any, None]:
+    async def open_log(self: FencedLog, *args: Any) -> AsyncGenerator[Any]:
         async for slot in right(self, *args):
             yield slot
         self._serial_until = self._open_slot
@@ -210,7 +210,7 @@ def orphan_rule_of_the_opener() -> Iterator[None]:
     """A new writer opens the log after the highest existing slot, even beyond a gap."""
     right = LogReplay.slots
 
-    async def slots(self: LogReplay) -> AsyncGenerator[Any, None]:
+    async def slots(self: LogReplay) -> AsyncGenerator[Any]:
         async for slot in right(self):
             yield slot
         highest = self.next_slot - 1
@@ -257,7 +257,7 @@ def adoption_settles_with_its_slot() -> Iterator[None]:
         else:
             right(self, event)
 
-    def adopt(self: Adoptions, a: Any) -> "asyncio.Future[None]":
+    def adopt(self: Adoptions, a: Any) -> asyncio.Future[None]:
         async def later() -> None:
             await right_adopt(self, a)
             for adoptions, adopted in [pair for pair in held if pair[0] is self]:

@@ -109,7 +109,7 @@ def simulated_sockets() -> AbstractContextManager[object]:
 
 
 class SimServer:
-    def __init__(self, network: "SimNetwork", factory: Any, process: Process, sockets: list[SimSocket]) -> None:
+    def __init__(self, network: SimNetwork, factory: Any, process: Process, sockets: list[SimSocket]) -> None:
         self._network = network
         self.factory = factory
         self.process = process
@@ -127,7 +127,7 @@ class SimServer:
 class SimTransport(asyncio.Transport):
     """One side of a connection."""
 
-    def __init__(self, network: "SimNetwork", process: Process, peer_name: object) -> None:
+    def __init__(self, network: SimNetwork, process: Process, peer_name: object) -> None:
         self._socket = SimConnection(network.loop)
         super().__init__({"peername": peer_name, "socket": self._socket})
         self._network = network

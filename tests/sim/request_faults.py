@@ -14,12 +14,9 @@ from collections import Counter
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from random import Random
-from typing import TypeVar
 
 from raylog.model.errors import RaylogError, RetryError
 from tests.sim.trace import Trace
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -33,7 +30,7 @@ class Fault:
         what = "response" if self.hits_response else "request"
         return f"the {what} {'fails after' if self.fails else 'is delayed by'} {self.delay_s:.3f} s"
 
-    async def apply(self, request: Callable[[], Awaitable[T]]) -> T:
+    async def apply[T](self, request: Callable[[], Awaitable[T]]) -> T:
         """Make a request with this fault. A failure is a RetryError."""
         if not self.hits_response:
             await self._strike()

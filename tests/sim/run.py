@@ -95,7 +95,7 @@ class Run:
         seed: str,
         *,
         shape: Shape | Callable[[str], Shape] | None = None,
-        trouble: Callable[["Run"], Coroutine[Any, Any, None]] | None = None,
+        trouble: Callable[[Run], Coroutine[Any, Any, None]] | None = None,
         is_plain: bool = False,
     ) -> None:
         self.seed = seed

@@ -354,7 +354,7 @@ async def resting(run: Run) -> None:
     await amid_random_trouble(run, operations.suspend_leaders(run.cluster, run.rng))
 
 
-def _fill_file_wal(run: Run, seconds: float) -> "asyncio.Future[None]":
+def _fill_file_wal(run: Run, seconds: float) -> asyncio.Future[None]:
     async def write() -> None:
         try:
             await asyncio.wait_for(run.producers.write_steadily("file-topic", seconds), seconds + RECOVERY_S_MAX)

@@ -253,7 +253,7 @@ class Shape:
         return 50 if self.is_wal_beside_bucket else self.wal_commit_bytes_max
 
     @classmethod
-    def drawn(cls, rng: Random, seed: str, *, is_plain: bool = False) -> "Shape":
+    def drawn(cls, rng: Random, seed: str, *, is_plain: bool = False) -> Shape:
         """Draw every property. Each group has its own generator, so a new property leaves the others as they were."""
         shape = _drawn_layout(rng)
         costly = (

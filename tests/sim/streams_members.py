@@ -73,7 +73,7 @@ class Application:
         ]
         return part_of(_HEARTBEAT, "Topology", epoch=version, subtopologies=tuple(parts))
 
-    def compare(self, member: "Member") -> None:
+    def compare(self, member: Member) -> None:
         """Report conflicts between the member's new tasks and those of the other members."""
         for other in self.members:
             if other is member or not (other.is_surely_in and member.is_surely_in):

@@ -19,7 +19,7 @@ class Trace:
     def event(self, what: str, text: object = "") -> None:
         self.lines.append(f"{self.clock():12.6f} {what:<12} {text}")
 
-    def of(self, name: str) -> "Trace":
+    def of(self, name: str) -> Trace:
         """Return a view of this trace for one of several clusters or buckets, which appends ``name`` to each event."""
         return _Named(self, name)
 

@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from multiprocessing.connection import Connection, wait
-from typing import Any, Generic, Self, TypeVar
+from typing import Any, Self
 
 CPU_S_MAX = 120.0
 """The default CPU time for one job. Most seeds need a few seconds."""
@@ -17,9 +17,6 @@ _WALL_FACTOR = 15
 """A blocked job uses no CPU time, so it is stopped after this multiple of its limit. The machine may be busy."""
 _JOBS_PER_PROCESS = 100
 """A run freezes the objects that precede it, so a process grows until it is replaced."""
-
-Job = TypeVar("Job")
-Result = TypeVar("Result")
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,7 +26,7 @@ class Aborted:
     reason: str
 
 
-class Workers(Generic[Job, Result]):
+class Workers[Job, Result]:
     """Calls a picklable function in up to ``count`` processes, which start when they are first needed."""
 
     def __init__(self, function: Callable[[Job], Result], count: int, *, cpu_s_max: float = CPU_S_MAX) -> None:
@@ -64,7 +61,7 @@ class Workers(Generic[Job, Result]):
             for worker in busy:
                 worker.stop()
 
-    def _next_result(self, busy: dict["_Worker", Job]) -> tuple[Job, Result | Aborted]:
+    def _next_result(self, busy: dict[_Worker, Job]) -> tuple[Job, Result | Aborted]:
         worker = min(busy, key=lambda each: each.deadline_s)
         if (left_s := worker.deadline_s - time.monotonic()) > 0:
             ready = wait([each.connection for each in busy], left_s)
@@ -99,7 +96,7 @@ class _Worker:
             return Aborted(f"stuck: no result after {self._cpu_s_max * _WALL_FACTOR:g} s")
         try:
             return self.connection.recv()
-        except (EOFError, OSError):
+        except EOFError, OSError:
             self._process.join()
         if self._process.exitcode == -signal.SIGPROF:
             return Aborted(f"stuck: no result after {self._cpu_s_max:g} s of CPU time")

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
 from random import Random
-from typing import Any, TypeVar
+from typing import Any
 
 import pyarrow as pa
 import pytest
@@ -35,8 +35,6 @@ PARTITIONS = 3
 LIMITS = Limits(compaction=CompactionLimits(interval_s=3600.0, cleaning_bytes=1, sources_max=4, fan_in=2))
 """Jobs are done when a test says so."""
 NO_GRACE = replace(LIMITS, garbage=GarbageLimits(grace_s=1e-6), log=LogLimits(trim_grace_s=1e-6))
-
-T = TypeVar("T")
 
 
 @pytest.fixture(scope="module")

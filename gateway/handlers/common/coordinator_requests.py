@@ -15,7 +15,7 @@ import asyncio
 from collections.abc import Awaitable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from kio.schema.errors import ErrorCode
 from kio.static.protocol import Payload
@@ -34,8 +34,6 @@ from raylog.protocol.internal.coordination import pack_client
 from raylog.protocol.internal.versions import INTERNAL_VERSIONS, Api
 from raylog.protocol.refusals import refused
 from raylog.protocol.wire import is_plain_success, read_response, with_header
-
-Name = TypeVar("Name", bound=str)
 
 RESPONSE_S_MAX: Final = 30.0
 """The timeout for requests that wait only until the coordinator's records are durable."""
@@ -207,7 +205,7 @@ async def ask_or_error(context: RequestContext, name: str, request: Payload, **h
     return await _or_refusal(request, ask(context, name, request, **how))
 
 
-async def ask_each(
+async def ask_each[Name: str](
     context: RequestContext, requests: Mapping[Name, Payload], coordinators: str = GroupsTopic
 ) -> list[Any]:
     """Send each request to the coordinator of its group or transactional id, and return the responses in order.

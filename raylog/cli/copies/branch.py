@@ -91,7 +91,7 @@ def create(
 
 async def _create(
     parent_url: str, target_url: str, keep: list[str], at_ms: int | None, *, waits_for_wals: bool
-) -> "Created":
+) -> Created:
     from raylog.branches.create import create_branch
     from raylog.branches.metadata import works
     from raylog.storage.stores.store_url import is_same_place, open_store, opened
@@ -291,7 +291,7 @@ async def _history(url: str, seconds: int | None) -> int | None:
         return oldest_moment(await history_windows(parent), clock.wall_ms())
 
 
-async def _list(url: str) -> "list[Listed]":
+async def _list(url: str) -> list[Listed]:
     from raylog.branches.manage import listed_branches
     from raylog.storage.stores.store_url import opened
 
@@ -301,7 +301,7 @@ async def _list(url: str) -> "list[Listed]":
             return await listed_branches(parent, clock=clock, rng=rng, step=step)
 
 
-async def _detach(url: str) -> "tuple[Copied, str]":
+async def _detach(url: str) -> tuple[Copied, str]:
     from raylog.branches.detach import detach_branch
     from raylog.storage.stores.store_url import opened
 
@@ -354,7 +354,7 @@ async def _release(url: str, parent_url: str) -> None:
         try:
             async with asyncio.timeout(_PROBE_S_MAX), opened(branch_url, "BRANCH", clock, rng) as store:
                 link = await store.link()
-        except (InvalidError, RetryError, TimeoutError):
+        except InvalidError, RetryError, TimeoutError:
             return None
         return None if link is None else link.number
 

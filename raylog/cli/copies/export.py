@@ -163,7 +163,7 @@ def _tenths(size: int) -> Callable[[int], None]:
     return advance
 
 
-def _topics(exporter: "Exporter") -> list[dict[str, Any]]:
+def _topics(exporter: Exporter) -> list[dict[str, Any]]:
     sizes: Counter[str] = Counter()
     for log in exporter.logs.values():
         sizes[log.topic] += log.source.index.size_bytes
@@ -173,7 +173,7 @@ def _topics(exporter: "Exporter") -> list[dict[str, Any]]:
     ]
 
 
-def _print_plan(exporter: "Exporter", speed: float | None, *, json: bool) -> None:
+def _print_plan(exporter: Exporter, speed: float | None, *, json: bool) -> None:
     topics, size = _topics(exporter), exporter.bytes_left
     if json:
         seconds = round(size / speed, 1) if speed else 0
@@ -182,7 +182,7 @@ def _print_plan(exporter: "Exporter", speed: float | None, *, json: bool) -> Non
     say(_plan(exporter, speed))
 
 
-def _plan(exporter: "Exporter", speed: float | None) -> str:
+def _plan(exporter: Exporter, speed: float | None) -> str:
     """Return a sentence that gives the bytes left to export and the estimated time. ``speed`` is one process's read
     rate in bytes per second. If it is None, the time is omitted."""
     size = exporter.bytes_left
@@ -190,7 +190,7 @@ def _plan(exporter: "Exporter", speed: float | None) -> str:
     return f"{size:,} bytes will be copied to {exporter.folder.path}{duration}."
 
 
-def _print_finished(exporter: "Exporter", finished: "Finished", *, follow: bool, json: bool) -> None:
+def _print_finished(exporter: Exporter, finished: Finished, *, follow: bool, json: bool) -> None:
 
     from raylog.export.broker_files import SERVER_PROPERTIES
 

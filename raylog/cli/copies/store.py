@@ -56,7 +56,7 @@ def check(
         raise typer.Exit(1)
 
 
-async def _check(url: str, *, verify: bool, lists_objects: bool) -> "Report":
+async def _check(url: str, *, verify: bool, lists_objects: bool) -> Report:
     from raylog.backup.check import check_bucket, require_cluster
     from raylog.storage.identity import read_copy_record
     from raylog.storage.stores.store_url import opened
@@ -157,7 +157,7 @@ def warn_unflushed(leaders: Collection[int]) -> None:
 
 async def _copy(
     source_url: str, target_url: str, until_ms: int | None, *, verify: bool, waits_for_wals: bool
-) -> "CheckedCopy":
+) -> CheckedCopy:
     from raylog.backup.copy import copy_and_check
     from raylog.storage.stores.store_url import open_store, opened
 
@@ -225,7 +225,7 @@ async def _adopt_wal(url: str, wal: str) -> list[str]:
         return sorted(map(str, await wal_owners.adopt_wal(bucket, wal_class, clock=clock, rng=rng)))
 
 
-def _print_objects(report: "Report") -> None:
+def _print_objects(report: Report) -> None:
     print_table(
         ("what", "state", "objects", "bytes"),
         sorted(
@@ -248,7 +248,7 @@ def _print_objects(report: "Report") -> None:
         )
 
 
-def _print_verdict(report: "Report") -> None:
+def _print_verdict(report: Report) -> None:
     for problem in report.problems:
         say(f"{problem.key}: {problem.message}")
     verified = "every checksum was verified" if report.verified else "record checksums were not verified (use --verify)"

@@ -61,7 +61,7 @@ def list_experiments(json: Json = False) -> None:
     )
 
 
-def _commands(experiment: "Experiment") -> list[str]:
+def _commands(experiment: Experiment) -> list[str]:
     from raylog.lab.simulation.scenarios import not_modelled
 
     obstacles = {"run": experiment.only_simulated, "simulate": not_modelled(experiment)}
@@ -201,7 +201,7 @@ def compare(
         note(f"Comparison: {report}")
 
 
-def _run(experiment: "Experiment", keep: Path | None, store: str | None) -> "Outcome":
+def _run(experiment: Experiment, keep: Path | None, store: str | None) -> Outcome:
     from rich.console import Console
 
     from raylog.lab.branch import on_branch

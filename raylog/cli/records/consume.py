@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable
 from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Annotated, TypeAlias, cast
+from typing import TYPE_CHECKING, Annotated, cast
 
 import typer
 
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
     from raylog.client.groupless_consumer import FetchedMessage, GrouplessConsumer
 
-    Message: TypeAlias = confluent_kafka.Message | FetchedMessage
+    type Message = confluent_kafka.Message | FetchedMessage
 
 
 ConsumeTimeout = Annotated[
@@ -45,7 +45,7 @@ ConsumeTimeout = Annotated[
 DEFAULT_FORMAT = r"%s\n"
 _TOKEN = re.compile(r"(%.?|\\[ntr0\\])", re.DOTALL)
 _ESCAPES = {r"\n": b"\n", r"\t": b"\t", r"\r": b"\r", r"\0": b"\0", "\\\\": b"\\", "%%": b"%"}
-_FIELDS: "dict[str, Callable[[Message], bytes]]" = {
+_FIELDS: dict[str, Callable[[Message], bytes]] = {
     "%s": lambda message: message.value() or b"",
     "%k": lambda message: message.key() or b"",
     "%t": lambda message: (message.topic() or "").encode(),
@@ -82,20 +82,20 @@ class RecordFormat:
                 raise InvalidError(f"The format '{text}' has the unknown placeholder '{part}'. Use {FORMAT_HELP}")
             self._parts.append(known or part.encode())
 
-    def render(self, message: "Message") -> bytes:
+    def render(self, message: Message) -> bytes:
         return b"".join(part if isinstance(part, bytes) else part(message) for part in self._parts)
 
 
-def _decoded(decoder: RecordDecoder, part: Part, message: "Message") -> Decoded | None:
+def _decoded(decoder: RecordDecoder, part: Part, message: Message) -> Decoded | None:
     return decoder.decode(part, message.key() if part == "key" else message.value(), _headers(message))
 
 
-def _readable(decoder: RecordDecoder, part: Part, message: "Message") -> bytes:
+def _readable(decoder: RecordDecoder, part: Part, message: Message) -> bytes:
     found = _decoded(decoder, part, message)
     return _FIELDS["%k" if part == "key" else "%s"](message) if found is None else found.json.encode()
 
 
-def _escaped(field: "Callable[[Message], bytes]", message: "Message") -> bytes:
+def _escaped(field: Callable[[Message], bytes], message: Message) -> bytes:
     return visible(field(message).decode(errors="backslashreplace"), keep="\n\t").encode()
 
 
@@ -103,7 +103,7 @@ def _length(content: bytes | None) -> bytes:
     return str(-1 if content is None else len(content)).encode()
 
 
-def json_line(message: "Message", decoder: RecordDecoder | None = None) -> bytes:
+def json_line(message: Message, decoder: RecordDecoder | None = None) -> bytes:
     place = {
         "topic": message.topic(),
         "partition": message.partition(),
@@ -113,7 +113,7 @@ def json_line(message: "Message", decoder: RecordDecoder | None = None) -> bytes
     return encode_line(place | content_fields(message.key(), message.value(), _headers(message), decoder)) + b"\n"
 
 
-def _headers(message: "Message") -> list[tuple[str, bytes | None]]:
+def _headers(message: Message) -> list[tuple[str, bytes | None]]:
     return cast("list[tuple[str, bytes | None]]", message.headers() or [])
 
 
@@ -290,7 +290,7 @@ def consume(
 
 def _groupless(
     cluster: Cluster, topic: str, level: str, from_beginning: bool, report: UncommittedReport | None
-) -> "Consumer | GrouplessConsumer":
+) -> Consumer | GrouplessConsumer:
     from raylog.client.groupless_consumer import GrouplessConsumer
 
     if cluster.client.needs_librdkafka:
@@ -304,7 +304,7 @@ def _groupless(
     )
 
 
-def _librdkafka_consumer(cluster: Cluster, group: str | None, level: str, from_beginning: bool) -> "Consumer":
+def _librdkafka_consumer(cluster: Cluster, group: str | None, level: str, from_beginning: bool) -> Consumer:
     return cluster.consumer(
         {
             # librdkafka requires a group id. The placeholder is never used to join or commit.
@@ -329,10 +329,10 @@ class ConsumeSession:
     def __init__(
         self,
         cluster: Cluster,
-        consumer: "Consumer | GrouplessConsumer",
+        consumer: Consumer | GrouplessConsumer,
         topic: str,
         *,
-        member: "Consumer | None",
+        member: Consumer | None,
         report: UncommittedReport | None,
         decoder: RecordDecoder | None = None,
     ) -> None:
@@ -375,11 +375,11 @@ class ConsumeSession:
         with self._cluster.errors():
             self._consumer.assign(places)
 
-    def assigned(self, _consumer: "Consumer", _partitions: "list[TopicPartition]") -> None:
+    def assigned(self, _consumer: Consumer, _partitions: list[TopicPartition]) -> None:
         """Start the idle timer when the group assigns partitions."""
         self._idle_since = self._clock.monotonic()
 
-    def run(self, render: "Callable[[Message], bytes]", max_records: int | None, idle_s: float | None) -> None:
+    def run(self, render: Callable[[Message], bytes], max_records: int | None, idle_s: float | None) -> None:
         left = max_records
         while left != 0 and self._ends != {}:
             with self._cluster.errors():
@@ -409,7 +409,7 @@ class ConsumeSession:
     def _idle_s(self) -> float:
         return 0.0 if self._idle_since is None else self._clock.monotonic() - self._idle_since
 
-    def _is_record(self, message: "Message") -> bool:
+    def _is_record(self, message: Message) -> bool:
         """Return whether a polled message is a record to print. Raises RaylogError for a fatal consumer error.
 
         With ``--exit``, this also marks a partition as finished at the end offset that it had when the command started,

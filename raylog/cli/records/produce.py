@@ -151,7 +151,7 @@ class ProduceSession:
     """Sends the records of one ``raylog produce`` invocation, counts acknowledgements, and stops at the first
     failure."""
 
-    def __init__(self, cluster: Cluster, producer: "Producer", topic: str, options: dict[str, Any]) -> None:
+    def __init__(self, cluster: Cluster, producer: Producer, topic: str, options: dict[str, Any]) -> None:
         """Prepare to send records to ``topic``. ``options`` holds keyword arguments for every ``Producer.produce``
         call, such as ``headers`` and ``partition``."""
         from confluent_kafka import KafkaException
@@ -223,7 +223,7 @@ class ProduceSession:
         with self._cluster.errors():
             return self._producer.list_topics(self._topic, timeout=self._cluster.timeout_s).topics[self._topic]
 
-    def _delivered(self, error: "KafkaError | None", _message: "Message") -> None:
+    def _delivered(self, error: KafkaError | None, _message: Message) -> None:
         if error is None:
             self.acknowledged += 1
         elif self._failure is None:

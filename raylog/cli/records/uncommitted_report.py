@@ -24,7 +24,7 @@ class UncommittedReport:
         self._runs: deque[list[int]] = deque()
         """The printed records that are yet to be counted, as a partition and a range of consecutive offsets."""
 
-    def scan(self, partition: int, fetched: "Fetched") -> None:
+    def scan(self, partition: int, fetched: Fetched) -> None:
         if not self._failure:
             self._tally.scan(partition, fetched)
 

@@ -266,7 +266,7 @@ def _connection_error(address: HostPort, timeout_s: float) -> str:
     """Return why a TCP connection to the address fails, or an empty string if it succeeds."""
     try:
         socket.create_connection((address.host, address.port), timeout_s).close()
-    except (socket.gaierror, UnicodeError):
+    except socket.gaierror, UnicodeError:
         return "the host name cannot be resolved"
     except OSError as error:
         return (error.strerror or str(error)).lower()

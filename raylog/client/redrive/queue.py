@@ -77,7 +77,7 @@ class Settled:
         """Return whether every offset in ``span`` is in the set."""
         return any(span.start in found and span.stop <= found.stop for found in (range(self.begin), *self.ranges))
 
-    def with_all(self, spans: Iterable[range]) -> "Settled":
+    def with_all(self, spans: Iterable[range]) -> Settled:
         """Return a copy in which the offsets in ``spans`` are also marked as needing no redrive."""
         begin = self.begin
         ranges: list[range] = []
@@ -92,7 +92,7 @@ class Settled:
         return Settled(begin, tuple(ranges))
 
     @classmethod
-    def read(cls, offset: int, metadata: str) -> "Settled":
+    def read(cls, offset: int, metadata: str) -> Settled:
         """Rebuild the set of handled dead-letter offsets from an offset commit.
 
         Everything below ``offset`` is handled, and ``metadata`` lists further ranges, as in ``settled:7,9-12``.
@@ -143,7 +143,7 @@ def _read_connect(record: Record) -> DeadLetter | None:
             reason=_text(said, f"{_CONNECT}exception.message"),
             record=_without(record, (_CONNECT,)),
         )
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return None
 
 
@@ -162,7 +162,7 @@ def _read_spring(record: Record) -> DeadLetter | None:
             reason=_text(said, f"{prefix}exception-message"),
             record=replace(original, timestamp_ms=int.from_bytes(said[f"{prefix}original-timestamp"], signed=True)),
         )
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return None
 
 
@@ -280,7 +280,7 @@ class LetterQueue:
         """The number of partitions of each topic of the cluster."""
         self.identity = TopicIdentity.fetch(cluster, topic)
 
-    def __enter__(self) -> "LetterQueue":
+    def __enter__(self) -> LetterQueue:
         return self
 
     def __exit__(self, *_: object) -> None:

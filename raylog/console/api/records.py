@@ -72,7 +72,7 @@ def lines(request: ApiRequest) -> Iterator[Any]:
         yield {"lines": [], "next": part.get("next")}
 
 
-def _search(request: ApiRequest, reader: "TopicReader") -> Iterator[dict[str, Any]]:
+def _search(request: ApiRequest, reader: TopicReader) -> Iterator[dict[str, Any]]:
     from raylog.console.record_reader import Wanted, scan
     from raylog.console.search_decoder import SearchDecoder, TopicSchemas
 
@@ -97,7 +97,7 @@ def _search(request: ApiRequest, reader: "TopicReader") -> Iterator[dict[str, An
 
 
 def _pages(
-    request: ApiRequest, reader: "TopicReader", read: "Callable[[Bounds], Iterator[Looked]]", wanted: "Wanted"
+    request: ApiRequest, reader: TopicReader, read: Callable[[Bounds], Iterator[Looked]], wanted: Wanted
 ) -> Iterator[dict[str, Any]]:
     from raylog.console.record_reader import decode_cursor, encode_cursor, pages
 
@@ -114,7 +114,7 @@ def _pages(
     yield from pages(read, bounds, wanted, reader.skip_gaps)
 
 
-def _add_transaction_states(reader: "TopicReader", rows: "list[Row]") -> None:
+def _add_transaction_states(reader: TopicReader, rows: list[Row]) -> None:
     from raylog.console.transaction_states import transaction_states
 
     by_place = {(row["partition"], row["offset"]): row for row in rows if row["transaction"]}
@@ -267,14 +267,14 @@ def _bytes(value: object) -> bytes | None:
     return str(value).encode()
 
 
-def _reader(request: ApiRequest) -> "TopicReader":
+def _reader(request: ApiRequest) -> TopicReader:
     from raylog.console.record_reader import TopicReader
 
     topic = request.names["topic"]
     return TopicReader(request.cluster, request.cluster.metadata(topic), topic)
 
 
-def _bounds(request: ApiRequest, numbers: Collection[int]) -> "Bounds":
+def _bounds(request: ApiRequest, numbers: Collection[int]) -> Bounds:
     """Return the offset ranges selected by the query's ``partition``, ``offset`` and ``since`` filters."""
 
     topic = request.names["topic"]

@@ -359,7 +359,7 @@ class ClassicGroup(Group):
         )
 
     @classmethod
-    def from_record(cls, group_id: str, value: PersistedGroup, raw: bytes) -> "ClassicGroup":
+    def from_record(cls, group_id: str, value: PersistedGroup, raw: bytes) -> ClassicGroup:
         """Restore a group from its latest record. The group is Stable if it has members, and Empty otherwise."""
         group = cls(
             group_id,

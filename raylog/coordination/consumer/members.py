@@ -7,12 +7,10 @@ assignment (``target``), and the member's progress towards that target (``Curren
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import IntEnum
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from raylog.coordination.messages import Protocols
 from raylog.model.ids import TopicId
-
-K = TypeVar("K")
 
 
 class MemberState(IntEnum):
@@ -50,7 +48,7 @@ class MemberMetadata:
     """None if the member uses the consumer protocol."""
 
     @property
-    def subscription(self) -> "Subscription":
+    def subscription(self) -> Subscription:
         return self.topic_names, self.topic_regex or None
 
 
@@ -59,7 +57,7 @@ Subscription = tuple[tuple[str, ...], str | None]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class CurrentAssignment(Generic[K]):
+class CurrentAssignment[K]:
     """The partitions or tasks that a member currently holds. ``K`` identifies a topic, or a subtopology in a streams
     group."""
 
@@ -79,7 +77,7 @@ class CurrentAssignment(Generic[K]):
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
-class EpochMember(Generic[K]):
+class EpochMember[K]:
     """The base class for members of consumer groups and streams groups."""
 
     member_id: str

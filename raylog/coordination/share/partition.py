@@ -386,7 +386,7 @@ class SharePartition:
         for first, last, _, _ in spans:
             self._change(first, last, lambda span: None if span.is_dead else span)
 
-    def moved(self, offset: int) -> "SharePartition":
+    def moved(self, offset: int) -> SharePartition:
         """Return the state after the group's start offset is reset to ``offset``. Earlier records that still have to be
         copied to the dead-letter topic are kept."""
         return SharePartition(

@@ -155,7 +155,7 @@ class Transaction:
             return False
         return self.raises_epoch or self.started_ms <= written_ms <= self.updated_ms
 
-    def initialised(self, *, timeout_ms: int, is_same_producer: bool, fresh_id: int, now_ms: int) -> "Transaction":
+    def initialised(self, *, timeout_ms: int, is_same_producer: bool, fresh_id: int, now_ms: int) -> Transaction:
         """Return a copy in the state Empty with the next producer epoch, as the result of InitProducerId. If the
         producer id must be replaced, as when it has run out of epochs, the copy has ``fresh_id`` and epoch 0.
 
@@ -172,7 +172,7 @@ class Transaction:
             return replace(changed, producer_id=fresh_id, previous_id=self.producer_id, producer_epoch=0)
         return replace(changed, producer_epoch=self.producer_epoch + 1)
 
-    def emptied(self, timeout_ms: int, now_ms: int) -> "Transaction":
+    def emptied(self, timeout_ms: int, now_ms: int) -> Transaction:
         """Return a copy in the state Empty, with the same producer id and epoch."""
         return replace(
             self,
@@ -184,7 +184,7 @@ class Transaction:
             updated_ms=now_ms,
         )
 
-    def with_partitions(self, added: frozenset[Place], *, raises_epoch: bool, now_ms: int) -> "Transaction":
+    def with_partitions(self, added: frozenset[Place], *, raises_epoch: bool, now_ms: int) -> Transaction:
         """Return the state with partitions added, starting a transaction if none is ongoing."""
         return replace(
             self,
@@ -195,7 +195,7 @@ class Transaction:
             raises_epoch=raises_epoch,
         )
 
-    def with_source_producer(self, producer: SourceProducer, *, takes_part: bool) -> "Transaction":
+    def with_source_producer(self, producer: SourceProducer, *, takes_part: bool) -> Transaction:
         """Return a copy that stores ``producer``, the id and epoch under which writes are forwarded to a link's source
         cluster. ``takes_part`` says whether the current transaction has also started there."""
         return replace(self, source=InSource(producer, self.producer_id, self.producer_epoch, takes_part))
@@ -209,7 +209,7 @@ class Transaction:
         is_present = (source.own_id, source.own_epoch) == (self.producer_id, self.producer_epoch)
         return source.producer if is_present else None
 
-    def ending(self, ending: Ending, now_ms: int) -> "Transaction":
+    def ending(self, ending: Ending, now_ms: int) -> Transaction:
         """Return a copy in the state PrepareCommit or PrepareAbort. ``ending`` says which, and whether to bump the
         producer epoch. If a transaction was ongoing, its markers must be written next."""
         assert not self.status.is_ending, self
@@ -228,7 +228,7 @@ class Transaction:
             source=self._source_without_transaction(),
         )
 
-    def complete(self, now_ms: int) -> "Transaction":
+    def complete(self, now_ms: int) -> Transaction:
         """Return a copy in the state CompleteCommit or CompleteAbort, for when all transaction markers have been
         written. If a new producer id was reserved because the old one ran out of epochs, the copy uses it."""
         changed = replace(

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Final, TypeAlias
+from typing import Final
 
 import numpy as np
 from numpy.typing import NDArray
@@ -19,8 +19,8 @@ from raylog.scaling.spec import PolicySpec
 from raylog.storage.stores.latency_model import S3_STANDARD, LatencyModel
 from raylog.storage.wals.wal_class import WalClass, parse_wal_class
 
-Floats: TypeAlias = NDArray[np.float64]
-Ids: TypeAlias = NDArray[np.int64]
+type Floats = NDArray[np.float64]
+type Ids = NDArray[np.int64]
 
 MACHINE: Final = "c6in.xlarge"
 KINDS: Final = frozenset(

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from raylog.controller.controller import Controller
 from raylog.lab.model.loop import VirtualClock
@@ -13,8 +13,6 @@ from raylog.model.runtime.clock import Random
 from raylog.storage.keys import METADATA_PREFIX, checkpoint_prefix, log_prefix, number_of
 from raylog.storage.stores.memory_store import MemoryStore
 from raylog.storage.stores.object_store import ObjectMeta, Request, Send, StoreWrapper
-
-T = TypeVar("T")
 
 RETRY_S: Final = 1.0
 _SETUP_S: Final = 1
@@ -54,7 +52,7 @@ class World:
         while self.at_s < self.ray_returns_at_s:
             await self.clock.sleep(RETRY_S)
 
-    async def retry(self, call: Callable[[Controller], Awaitable[T]]) -> T:
+    async def retry[T](self, call: Callable[[Controller], Awaitable[T]]) -> T:
         """Call the controller, or its successor if it is restarting."""
         while True:
             try:
@@ -81,7 +79,7 @@ class Bucket(StoreWrapper):
     def list(self, prefix: str, *, start_after: str = "") -> AsyncIterator[ObjectMeta]:
         return self._inner.list(prefix, start_after=start_after)
 
-    async def _request(self, request: Request, send: Send[T]) -> T:
+    async def _request[T](self, request: Request, send: Send[T]) -> T:
         kind = request.kind.removesuffix("_if_absent")
         latency = getattr(self._world.scenario.latency, kind)
         await self._world.spend(latency.draw_s(self._rng, request.size_bytes) + self.extra_s)

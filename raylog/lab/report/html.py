@@ -8,13 +8,11 @@ import json
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from html import escape
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from raylog.lab.outcome import Outcome
 from raylog.lab.report import chart
 from raylog.model.errors import InvalidError
-
-_Run = TypeVar("_Run")
 
 SHEET: Final = """
 :root { color-scheme: light dark; --ink: #1c2126; --soft: #5b6670; --page: #ffffff; --card: #f6f7f9; --edge: #d8dde2;
@@ -162,7 +160,7 @@ def outcome_of(path: Path) -> Outcome:
     return read_report(path, Outcome.from_json)
 
 
-def read_report(path: Path, parse: Callable[[Mapping[str, Any]], _Run]) -> _Run:
+def read_report[Run](path: Path, parse: Callable[[Mapping[str, Any]], Run]) -> Run:
     """Read the results in an HTML report or a JSON file. Raises InvalidError if the file is unreadable or invalid."""
     other = f"{path} is not a report from 'raylog lab run' or 'raylog lab simulate'"
     try:

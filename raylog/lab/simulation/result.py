@@ -39,7 +39,7 @@ class Result(Figures, Savable):
         series = {name: list(values) for name, values in self.series.items()}
         return _HEADER | asdict(replace(self, series={})) | {"series": series}
 
-    def to_arrow(self) -> "pa.Table":
+    def to_arrow(self) -> pa.Table:
         """Return one row per window, which starts at ``time``, or ``at_s`` seconds into the run.
 
         Each series has a description in its metadata. The table's metadata has all other data as JSON, in ``raylog``.

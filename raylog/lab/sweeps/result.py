@@ -31,7 +31,7 @@ class Sweep(SweepFigures, Savable):
         ]
         return header | asdict(self) | {"variants": variants}
 
-    def to_arrow(self) -> "pa.Table":
+    def to_arrow(self) -> pa.Table:
         """Return one row per run. Each varied setting has a column, which is null for the experiment's own value."""
         import pyarrow as pa
 

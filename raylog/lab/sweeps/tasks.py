@@ -14,18 +14,16 @@ import uuid
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from multiprocessing.connection import Connection, Pipe
-from typing import IO, TypeVar
+from typing import IO
 
 from raylog.lab.command import last_line
 from raylog.lab.guardian import guarded
 from raylog.model.errors import InvalidError, RetryError
 
-T = TypeVar("T")
 
-
-def run_tasks(
+def run_tasks[T](
     calls: Sequence[Callable[[], T]], address: str | None, jobs: int | None, note: Callable[[str], None]
-) -> Generator[tuple[int, T | None, str], None, None]:
+) -> Generator[tuple[int, T | None, str]]:
     """Yield each call's index with its value or its error, as the calls finish. Closing the generator ends all tasks.
 
     The calls are pickled together, so what they share travels once. Without ``address``, they run on a private Ray.
@@ -44,7 +42,7 @@ def run_tasks(
                     note(f"Ray is ready, and runs up to {min(cpus, jobs or cpus)} at a time.")
             for _ in calls:
                 yield driver.recv()[1:]
-        except (EOFError, ConnectionError):
+        except EOFError, ConnectionError:
             log.seek(0)
             reason = last_line(log.read().decode(errors="replace")).removeprefix("raylog: ")
             raise RetryError(f"Ray stopped during the sweep ({reason}): see its logs under /tmp/ray.") from None

@@ -198,7 +198,7 @@ def _offset_of(text: str) -> tzinfo | None:
 def _zone_of(name: str) -> tzinfo | None:
     try:
         return _offset_of(name) or ZoneInfo(name)
-    except (KeyError, ValueError, OSError):
+    except KeyError, ValueError, OSError:
         return None
 
 

@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Iterator, Sequence
-from typing import Final, TypeAlias
+from typing import Final
 
 import numpy as np
 from numpy.typing import NDArray
@@ -23,7 +23,7 @@ _STEPS_MAX: Final = 2000
 _CANDIDATES_MAX: Final = 20
 _FITTED_SERIES_MAX: Final = 100
 
-Rates: TypeAlias = NDArray[np.float64]
+type Rates = NDArray[np.float64]
 
 
 def totals_in(names: Sequence[str], rates: Rates, is_literal: bool, how: str | None, notes: Notes) -> set[int]:

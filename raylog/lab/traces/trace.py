@@ -76,7 +76,7 @@ class Trace:
     step_s: float
     series: tuple[Series, ...]
     """Sorted by topic and partition."""
-    rates: "NDArray[np.float64]"
+    rates: NDArray[np.float64]
     """By step and series. A rate holds for its whole step."""
     record_bytes: float | None = None
     """The mean size of a record, if it is known."""
@@ -91,7 +91,7 @@ class Trace:
     def seconds(self) -> float:
         return len(self.rates) * self.step_s
 
-    def at(self, at_s: float) -> "NDArray[np.float64]":
+    def at(self, at_s: float) -> NDArray[np.float64]:
         """Return each series' rate ``at_s`` after the start. The last rates hold beyond the end."""
         return self.rates[min(max(int(at_s / self.step_s), 0), len(self.rates) - 1)]
 

@@ -234,7 +234,7 @@ class DeadLetters:
                 if offset >= found.end:
                     try:
                         found = await find_records(self._context, asked, offset, last)
-                    except (RetryError, StaleRouteError, NotFoundError):
+                    except RetryError, StaleRouteError, NotFoundError:
                         if letters:
                             return letters
                         raise

@@ -19,7 +19,7 @@ from collections import deque
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from itertools import count
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 from raylog.coordination.effects import (
     Append,
@@ -72,19 +72,15 @@ TRIM_EVERY_S = 10.0
 
 MakeEvent = Callable[[asyncio.Future[Any]], Any]
 """Builds a request event for a coordinator's state machine, given the future that will receive the response."""
-S = TypeVar("S", bound=LogSettings)
 
 
-class Core(Protocol[S]):  # type: ignore[misc]  # a setting is only ever given
+class Core[S: LogSettings](Protocol):
     """A coordinator's pure state machine. See ``raylog.coordination``."""
 
     def configure(self, settings: S) -> None: ...
     def replay(self, key: bytes, value: bytes | None) -> None: ...
     def loaded(self, now_ms: int, size: LogSize) -> list[Effect]: ...
     def handle(self, event: Any, now_ms: int) -> list[Effect]: ...
-
-
-C = TypeVar("C", bound=Core[Any])
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -102,7 +98,7 @@ class CoordinatorContext:
     logger: RoleLogger
 
 
-class CoordinatorRuntime(ABC, Generic[S, C]):
+class CoordinatorRuntime[S: LogSettings, C: Core[Any]](ABC):
     topic: str
     """The internal topic that stores the coordinator's state."""
     core_type: Callable[[S], C]
@@ -134,11 +130,11 @@ class CoordinatorRuntime(ABC, Generic[S, C]):
         self._failure: BaseException | None = None
         """The error that stopped the coordinator, or None if this leader merely stopped leading the partition."""
 
-    async def _prepare(self) -> None:
+    async def _prepare(self) -> None:  # noqa: B027 (optional)
         """Give the coordinator's newly loaded state machine any information that it needs before it handles
         requests."""
 
-    def _start_own_tasks(self) -> None:
+    def _start_own_tasks(self) -> None:  # noqa: B027 (optional)
         """Begin the background tasks that only this kind of coordinator has."""
 
     @abstractmethod

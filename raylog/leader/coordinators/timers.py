@@ -7,14 +7,11 @@ is corrected when the old deadline arrives.
 import asyncio
 import heapq
 from collections.abc import Callable, Hashable
-from typing import Generic, TypeVar
 
 from raylog.model.runtime.clock import Clock
 
-K = TypeVar("K", bound=Hashable)
 
-
-class Timers(Generic[K]):
+class Timers[K: Hashable]:
     """A set of keyed timers. ``run`` calls ``fire(key)`` on the event loop when a timer expires.
 
     Timers fire in deadline order, and ties in the order they were set. A cancelled or postponed timer never fires at

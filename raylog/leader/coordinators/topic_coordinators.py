@@ -6,17 +6,18 @@ A coordinator starts when this leader begins to serve its partition, and stops w
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping
-from typing import Any, Generic
+from typing import Any
 
 from raylog.coordination.internal import group_partition
-from raylog.leader.coordinators.runtime import C, CoordinatorContext, CoordinatorRuntime, MakeEvent, S
+from raylog.coordination.settings import LogSettings
+from raylog.leader.coordinators.runtime import CoordinatorContext, CoordinatorRuntime, Core, MakeEvent
 from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions
 from raylog.leader.tasks import Tasks
 from raylog.model.errors import RetryError, StaleRouteError
 from raylog.protocol.internal.coordination import ClientContext
 
 
-class TopicCoordinators(ABC, Generic[S, C]):
+class TopicCoordinators[S: LogSettings, C: Core[Any]](ABC):
     """Runs one coordinator for each partition of an internal topic that this leader hosts.
 
     It starts and stops them as partitions arrive and leave. If a coordinator fails, ``run`` raises and the leader

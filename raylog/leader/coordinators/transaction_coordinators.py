@@ -120,7 +120,7 @@ async def _write_at(peers: Peers, leader_id: LeaderId, marker: EndMarker, places
     """Send a transaction marker to one leader, and return the partitions that need no retry."""
     try:
         response = await peers.ask(leader_id, markers_request(marker, places), timeout_s=_RESPONSE_S_MAX)
-    except (StaleRouteError, RetryError):
+    except StaleRouteError, RetryError:
         return []
     return [place for place, code in marker_codes(response) if code in _DONE]
 
@@ -131,7 +131,7 @@ async def _write_checked_at(
     """Send a marker like ``_write_at``, but abort in the partitions to which the producer wrote after that time."""
     try:
         response = await peers.ask(leader_id, describe_producers(places), timeout_s=_RESPONSE_S_MAX)
-    except (StaleRouteError, RetryError):
+    except StaleRouteError, RetryError:
         return []
     writes = []
     for topic in response.topics:

@@ -10,7 +10,7 @@ import struct
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
 from itertools import chain
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from kio.schema.errors import ErrorCode
 from kio.static.protocol import Payload
@@ -29,8 +29,6 @@ from raylog.protocol.kafka.streams_groups import StreamsGroupHeartbeatResponse
 from raylog.protocol.kafka.transactions import ListTransactionsResponse
 from raylog.protocol.refusals import refused
 from raylog.protocol.values import NO_THROTTLE, i64
-
-_H = TypeVar("_H", bound=Handler)
 
 
 class _Lists(NamedTuple):
@@ -73,10 +71,10 @@ _HEARTBEAT_SUCCESS: Final = bytes(1 + 4 + 2 + 1)
 _SIZE_AND_CORRELATION_ID: Final = struct.Struct(">ii")
 
 
-def handles_internal(*api_keys: int) -> Callable[[_H], _H]:
+def handles_internal[H: Handler](*api_keys: int) -> Callable[[H], H]:
     """Register the decorated function for these APIs, in the version that gateways send to leaders."""
 
-    def register(handler: _H) -> _H:
+    def register(handler: H) -> H:
         for key in api_keys:
             version = INTERNAL_VERSIONS[key]
             handles(key, version, version)(handler)

@@ -71,7 +71,7 @@ class CopyRate:
 class BrokerCopier:
     """The fetch loop for the partitions that one source broker leads."""
 
-    def __init__(self, copier: "Copier", source: SourceCluster, broker: int) -> None:
+    def __init__(self, copier: Copier, source: SourceCluster, broker: int) -> None:
         self.source = source
         self._copier = copier
         self._broker = broker

@@ -158,7 +158,7 @@ async def open_transactions(peers: Peers, topic: str) -> frozenset[tuple[int, in
             if leader_id is not None
         ]
         responses = await gather(*asked)
-    except (RetryError, StaleRouteError):
+    except RetryError, StaleRouteError:
         return None
     parts = [part for response in responses for told in response.topics for part in told.partitions]
     if len(parts) < count or any(part.error_code is not ErrorCode.none for part in parts):

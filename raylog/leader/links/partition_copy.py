@@ -294,7 +294,7 @@ class PartitionCopy:
     def _notify_when_durable(self) -> None:
         self._write.acks.wait(self._write.appender.last_lsn, 0).add_done_callback(self._durable)
 
-    def _durable(self, done: "asyncio.Future[int]") -> None:
+    def _durable(self, done: asyncio.Future[int]) -> None:
         if done.exception() is None:  # a failure stops the leader anyway
             self.linked.advanced()
             self._follow_start()

@@ -68,7 +68,7 @@ class Batch:
     place: Place
     records: Buffer
     header: BatchHeader
-    on_outcome: "Callable[[Batch, AppendOutcome], None]"
+    on_outcome: Callable[[Batch, AppendOutcome], None]
     deadline_s: float
     transactional_id: str | None
     """The transactional id, or None if the batch is not transactional."""

@@ -193,7 +193,7 @@ class PrimaryCopier:
                 self._copies[copy] = self._copies.pop(copy)
         try:
             found = await bucket.read([one.piece for one in wanted])
-        except (NotFoundError, CorruptError):  # one bad object must not block the other partitions
+        except NotFoundError, CorruptError:  # one bad object must not block the other partitions
             apart = await in_parallel(partial(self._read_separately, bucket), wanted, concurrency=_SEPARATE_READS_MAX)
             found = {row: batches for rows in apart for row, batches in rows.items()}
         taken = [await self._take(bucket, one, found) for one in wanted if all(row in found for row in one.piece.rows)]

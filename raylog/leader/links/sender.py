@@ -122,7 +122,7 @@ class Sender:
         self._leaderless.clear()
         self._is_finding_leaders = False
 
-    def _broker(self, cluster: SourceCluster, number: int) -> "_Broker":
+    def _broker(self, cluster: SourceCluster, number: int) -> _Broker:
         found = self._brokers.get(number)
         if found is None or found.is_closed or found.cluster is not cluster:
             found = self._brokers[number] = _Broker(self, cluster, number, self._environment)

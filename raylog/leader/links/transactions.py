@@ -140,7 +140,7 @@ class LinkedTransactions:
             response = await self._peers.ask_coordinator(
                 name, request, timeout_s=max(_TIMEOUT_S_MIN, timeout_s), client_id=asked.packed()
             )
-        except (StaleRouteError, RetryError):
+        except StaleRouteError, RetryError:
             return ErrorCode.coordinator_not_available
         if response.error_code is not ErrorCode.none:
             return ErrorCode(response.error_code)
@@ -216,7 +216,7 @@ class CoordinatedTransactions:
         return await joining.result
 
     async def _join(
-        self, own: "_LocalCoordinator", name: str, asked: JoinsInSource, together: "Sequence[_PendingJoin]"
+        self, own: _LocalCoordinator, name: str, asked: JoinsInSource, together: Sequence[_PendingJoin]
     ) -> None:
         """Add partitions and groups to a producer's transaction in the source cluster.
 
@@ -255,13 +255,13 @@ class CoordinatedTransactions:
     async def _first_producer(self, link: str, name: str, timeout_ms: int) -> SourceProducer | None:
         try:
             return await self._source(link, _INTRODUCTION_S_MAX).next_producer(name, timeout_ms)
-        except (RetryError, InvalidError):
+        except RetryError, InvalidError:
             return None
 
     def _source(self, link: str, timeout_s: float) -> SourceTransactions:
         return SourceTransactions(self._sources.cluster(link), self._clock, timeout_s=timeout_s)
 
-    def _requests_for(self, name: str) -> "_SourceRequests":
+    def _requests_for(self, name: str) -> _SourceRequests:
         return self._requests.setdefault(name, _SourceRequests())
 
 

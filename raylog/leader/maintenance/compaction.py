@@ -122,7 +122,7 @@ class Compaction:
             try:
                 if (await self._store.head(segment_key(number))).modified_ms < old_ms:
                     self._too_old.add((SEGMENT, number))
-            except (NotFoundError, RetryError):
+            except NotFoundError, RetryError:
                 return True
         return plan.level > 1 and bool(self._too_old) and not self._too_old.isdisjoint(plan.sources)
 

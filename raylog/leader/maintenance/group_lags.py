@@ -153,7 +153,7 @@ class GroupLagMeter:
             some = sorted(queries[first : first + _QUERIES_PER_REQUEST])
             try:
                 response = await self._peers.ask(leader_id, _request(some), timeout_s=_RESPONSE_S_MAX)
-            except (RetryError, StaleRouteError):
+            except RetryError, StaleRouteError:
                 break
             responses = (part for topic in response.topics for part in topic.partitions)
             found |= {q: part for q, part in zip(some, responses, strict=True) if part.error_code is ErrorCode.none}

@@ -39,7 +39,7 @@ class HeadTrim:
     """The segments that may be written: three if a transaction is aborted within the row, and otherwise one."""
 
     @classmethod
-    def of(cls, hosted: HostedPartition, rng: Random) -> "HeadTrim":
+    def of(cls, hosted: HostedPartition, rng: Random) -> HeadTrim:
         """The log start offset must lie in the open rows."""
         core, start = hosted.core, hosted.core.log_start_offset
         rows = tuple(core.index[row] for row in range(core.index.row_of(start) + 1))

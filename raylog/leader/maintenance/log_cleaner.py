@@ -42,7 +42,7 @@ _GAP_BYTES_MAX: Final = 256 * 1024
 """Small partitions' runs in one object are read with a single GET if the gap between them is at most this large."""
 
 _Runs = Mapping[IndexEntry, bytes]
-_Read = Callable[[Sequence[IndexEntry]], AsyncGenerator[_Runs, None]]
+_Read = Callable[[Sequence[IndexEntry]], AsyncGenerator[_Runs]]
 _Batch = tuple[bytes, SwapRow]
 """A cleaned batch with its index row, which still lacks the position."""
 
@@ -79,7 +79,7 @@ async def clean_together(writer: SegmentWriter, plans: Sequence[CleaningPlan], n
         with suppress(CorruptError, NotFoundError):  # separate reads will show which partitions are affected
             runs.update(await read_rows(writer.store, rows))
 
-    async def read(rows: Sequence[IndexEntry]) -> AsyncGenerator[_Runs, None]:
+    async def read(rows: Sequence[IndexEntry]) -> AsyncGenerator[_Runs]:
         for missing in _ranges(row for row in rows if row not in runs):
             runs.update(await read_rows(writer.store, missing))
         yield {row: runs[row] for row in rows}
@@ -114,7 +114,7 @@ def _event(plan: CleaningPlan, segments: tuple[CleanedSegment, ...]) -> Clean:
     )
 
 
-async def _surviving(writer: SegmentWriter, plan: CleaningPlan, read: _Read) -> AsyncGenerator[list[_Batch], None]:
+async def _surviving(writer: SegmentWriter, plan: CleaningPlan, read: _Read) -> AsyncGenerator[list[_Batch]]:
     """Yield a partition's cleaned batches. If its keys can neither stay in memory nor spill, the log's end is left for
     a later job."""
     run = asyncio.get_running_loop().run_in_executor
@@ -247,7 +247,7 @@ class _Segment:
         await self._writer.put(self.number, parts, self._body)
 
 
-async def _read_in_order(writer: SegmentWriter, rows: Sequence[IndexEntry]) -> AsyncGenerator[_Runs, None]:
+async def _read_in_order(writer: SegmentWriter, rows: Sequence[IndexEntry]) -> AsyncGenerator[_Runs]:
     """Read, validate and yield the runs of ``rows`` in order. Several reads run ahead of the caller."""
     loop = asyncio.get_running_loop()
     reading: deque[asyncio.Task[dict[IndexEntry, bytes]]] = deque()

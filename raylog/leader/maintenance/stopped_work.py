@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from enum import StrEnum
 from itertools import islice
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from raylog.leader.environment import Environment
 from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions
@@ -19,8 +19,6 @@ from raylog.model.errors import FencedError
 from raylog.model.ids import TopicPartition
 from raylog.model.runtime.logs import fields
 from raylog.partition.config import PartitionConfig
-
-T = TypeVar("T")
 
 STOPPED: Final = "background work stopped after an unexpected error"
 _SERIES_MAX: Final = 100
@@ -90,7 +88,7 @@ class StoppedWork:
             )
 
 
-def culprits(attempt: Callable[[Sequence[T]], object], items: Sequence[T]) -> list[tuple[T, Exception]]:
+def culprits[T](attempt: Callable[[Sequence[T]], object], items: Sequence[T]) -> list[tuple[T, Exception]]:
     """Find by bisection the items that make ``attempt`` raise, and return each with its error. Items that fail only
     together are all returned."""
     try:

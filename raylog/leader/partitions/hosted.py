@@ -124,7 +124,7 @@ class PartitionWork:
         return None
 
 
-_NONE: "Mapping[int, HostedPartition]" = {}
+_NONE: Mapping[int, HostedPartition] = {}
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
@@ -140,8 +140,8 @@ class HostedPartition:
     """The log end offset at the time this leader opened the partition."""
     since_s: float
     """The monotonic time at which this leader opened the partition."""
-    _changed: "dict[HostedPartition, None]" = field(repr=False)
-    _active: "dict[HostedPartition, None]" = field(repr=False)
+    _changed: dict[HostedPartition, None] = field(repr=False)
+    _active: dict[HostedPartition, None] = field(repr=False)
     """The registry's sets of the same names."""
     work: PartitionWork = field(default_factory=PartitionWork)
     is_serving: bool = True

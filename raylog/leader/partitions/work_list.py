@@ -2,14 +2,11 @@
 
 import math
 from collections.abc import Callable, Iterator
-from typing import Generic, TypeVar
 
 from raylog.model.runtime.deadlines import Deadlines
 
-T = TypeVar("T")
 
-
-class WorkList(Generic[T]):
+class WorkList[T]:
     """The items that one kind of periodic work has yet to visit. ``HostedPartitions.work_list`` creates such a list.
 
     A visit removes the item and its deadline. If the visit leaves work undone, it must call ``add`` or ``add_at``.

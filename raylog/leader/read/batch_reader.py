@@ -102,7 +102,7 @@ def _required() -> Iterator[None]:
         raise CorruptError(f"The index references a missing page: {error}") from error
 
 
-async def _read_back(reading: "asyncio.Task[None]") -> None:
+async def _read_back(reading: asyncio.Task[None]) -> None:
     """Wait for a task that reads unflushed batches from the WAL. Cancelling the caller leaves the task running for
     others.
 

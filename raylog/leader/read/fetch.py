@@ -217,7 +217,7 @@ class Fetcher:
             response.add(target.part.topic, result)
         fetch.call.respond(response)
 
-    def _read_back(self, fetch: Fetch, reading: "asyncio.Task[None]") -> None:
+    def _read_back(self, fetch: Fetch, reading: asyncio.Task[None]) -> None:
         if self._is_stopped or reading.cancelled():
             return
         fetch.is_unreadable = reading.exception() is not None
@@ -226,11 +226,11 @@ class Fetcher:
     async def _confirm_ownership(self, fetch: Fetch) -> None:
         fetch.is_owner = await self._ownership.is_confirmed()
 
-    def _complete_after(self, fetch: Fetch, lookup: "asyncio.Task[object]") -> None:
+    def _complete_after(self, fetch: Fetch, lookup: asyncio.Task[object]) -> None:
         self._lookups.add(lookup)
         lookup.add_done_callback(lambda _: self._looked_up(fetch, lookup))
 
-    def _looked_up(self, fetch: Fetch, lookup: "asyncio.Task[object]") -> None:
+    def _looked_up(self, fetch: Fetch, lookup: asyncio.Task[object]) -> None:
         self._lookups.remove(lookup)
         if not self._is_stopped and not lookup.cancelled() and lookup.exception() is None:
             self._complete(fetch)

@@ -12,7 +12,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from kio.schema.errors import ErrorCode
 
@@ -36,8 +36,6 @@ from raylog.partition.list_offsets import (
 from raylog.partition.offset_index import SEGMENT
 from raylog.partition.outcomes import ListedOffset, OffsetRejected
 from raylog.partition.tail import RUN_BYTES_MAX
-
-T = TypeVar("T")
 
 _BETWEEN_LEADERS: Final = 11
 _GROUP_SEARCHES: Final = 512
@@ -223,7 +221,7 @@ class _Scans:
         self._waiting: deque[tuple[Callable[[], Any], asyncio.Future[Any]]] = deque()
         self._is_scheduled = False
 
-    def run(self, scan: Callable[[], T]) -> asyncio.Future[T]:
+    def run[T](self, scan: Callable[[], T]) -> asyncio.Future[T]:
         loop = asyncio.get_running_loop()
         result: asyncio.Future[T] = loop.create_future()
         self._waiting.append((scan, result))

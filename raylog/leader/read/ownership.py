@@ -35,6 +35,6 @@ class Ownership:
                     self._last_check_passed = self._checks_begun
         except (CorruptError, FencedError) as error:
             self._fail(error)
-        except (RaylogError, TimeoutError):
+        except RaylogError, TimeoutError:
             pass
         return self._last_check_passed > begun

@@ -23,7 +23,7 @@ class SealedFetch:
         self.unreadable: set[Position] = set()
         self.wanted: list[Position] = []
 
-    def read_wanted(self) -> "asyncio.Task[object]":
+    def read_wanted(self) -> asyncio.Task[object]:
         """Start reading the pages for the ``wanted`` positions, which fills ``leaves`` and ``unreadable``."""
         wanted, self.wanted = self.wanted, []
         return start_background(in_parallel(self._read, wanted, concurrency=_READS_MAX))

@@ -67,7 +67,7 @@ _RESULTS_MAX: Final = 1024
 class LeaderConnection(RelayingProtocol):
     """One gateway's connection."""
 
-    def __init__(self, listener: "Listener") -> None:
+    def __init__(self, listener: Listener) -> None:
         super().__init__(max_frame_bytes=FRAME_BYTES_MAX, turns=Turns(listener.turn_queue))
         self._listener = listener
         self._environment = listener.environment

@@ -21,7 +21,7 @@ import inspect
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from types import MappingProxyType
-from typing import Any, TypeVar
+from typing import Any
 
 from kio.static.protocol import Payload
 
@@ -43,13 +43,12 @@ class LeaderApi:
 
 
 _registered: dict[int, LeaderApi] = {}
-_H = TypeVar("_H", bound=Handler)
 
 
-def handles(api_key: int, min_version: int, max_version: int) -> Callable[[_H], _H]:
+def handles[H: Handler](api_key: int, min_version: int, max_version: int) -> Callable[[H], H]:
     """Register the decorated function as the handler of ``api_key`` for an inclusive range of versions."""
 
-    def register(handler: _H) -> _H:
+    def register(handler: H) -> H:
         known = _registered.get(api_key)
         if known is not None and known.handler.__module__ != handler.__module__:
             raise AssertionError(f"API key {api_key} has two handlers: {known.handler} and {handler}")

@@ -128,7 +128,7 @@ class TransactionVerifier:
         request = AddPartitionsToTxnRequest(transactions=(transaction,))
         try:
             response = await self._send(writer.transactional_id, request, timeout_s)
-        except (StaleRouteError, RetryError, TimeoutError):
+        except StaleRouteError, RetryError, TimeoutError:
             return dict.fromkeys(places, ErrorCode.coordinator_not_available)
         return {
             Place(topic.name, partition.partition_index): partition.partition_error_code

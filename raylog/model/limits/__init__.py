@@ -53,7 +53,7 @@ class Limits:
         return max(self.garbage.grace_s, self.log.trim_grace_s)
 
     @classmethod
-    def from_mapping(cls, values: Mapping[str, Any]) -> "Limits":
+    def from_mapping(cls, values: Mapping[str, Any]) -> Limits:
         """Return the defaults with overrides, given as ``{"gateway.connections_max": 500}`` or as one TOML table per
         group. Defaults that depend on an overridden limit follow it (``raylog.model.dependent_limits``).
 
@@ -69,7 +69,7 @@ class Limits:
     def by_name(self) -> dict[str, Any]:
         return dict(_flat(asdict(self)))
 
-    def _with(self, name: str, value: object) -> "Limits":
+    def _with(self, name: str, value: object) -> Limits:
         group_name, _, limit_name = name.partition(".")
         group = getattr(self, group_name, None) if group_name in _GROUPS else None
         if group is None or limit_name not in {f.name for f in fields(group)}:

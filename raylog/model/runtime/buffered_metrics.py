@@ -147,7 +147,7 @@ class GaugeFiles:
         for path in sorted(self._folder.glob(f"{prefix}_*.json"), key=_changed_ns):
             try:
                 texts, labels, rows = json.loads(path.read_text(encoding="utf-8"))
-            except (OSError, ValueError):  # the process has exited, or the file is truncated
+            except OSError, ValueError:  # the process has exited, or the file is truncated
                 continue
             series |= {tuple(row[: len(labels)]): row[len(labels) :] for row in rows}
         return _families(texts, labels, series)

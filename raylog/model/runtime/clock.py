@@ -8,13 +8,12 @@ import asyncio
 import random
 import time
 from collections.abc import AsyncIterator, Iterable
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from raylog.model.runtime import system
 
 Random = random.Random
 """The type of an injected generator, importable without the banned module."""
-T = TypeVar("T")
 
 _STEP_S = 0.002
 
@@ -67,7 +66,7 @@ def system_random() -> random.Random:
     return random.Random(random.SystemRandom().getrandbits(128))
 
 
-async def yielding(items: Iterable[T], clock: Clock) -> AsyncIterator[T]:
+async def yielding[T](items: Iterable[T], clock: Clock) -> AsyncIterator[T]:
     """Iterate over the items, yielding to the event loop after every 2 ms of work. Shared state may therefore change
     between two items."""
     began_s = clock.monotonic()

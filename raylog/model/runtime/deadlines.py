@@ -2,14 +2,12 @@
 
 import math
 from heapq import heapify, heappop, heappush
-from typing import Final, Generic, TypeVar
-
-T = TypeVar("T")
+from typing import Final
 
 _STALE_ENTRIES_MIN: Final = 64
 
 
-class Deadlines(Generic[T]):
+class Deadlines[T]:
     """A priority queue with at most one deadline per item. Equal deadlines keep the order in which they were set."""
 
     def __init__(self) -> None:

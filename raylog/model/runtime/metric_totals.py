@@ -102,7 +102,7 @@ def _series(kind: str, key: str) -> tuple[Metric, str, tuple[tuple[str, str], ..
         if kind == "histogram":
             float(labels.get("le", 0))  # the library parses a bucket's bound only when it adds up all files
         return Metric(family, description, kind), name, tuple(sorted(labels.items()))
-    except (ValueError, TypeError, AttributeError):
+    except ValueError, TypeError, AttributeError:
         return None
 
 
@@ -128,7 +128,7 @@ def _exact_sum(values: list[float]) -> float:
     """Return a sum that does not depend on the order of the values, which a merge changes."""
     try:
         return math.fsum(values)
-    except (OverflowError, ValueError):  # not finite
+    except OverflowError, ValueError:  # not finite
         return sum(values)
 
 

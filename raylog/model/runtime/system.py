@@ -400,7 +400,7 @@ def available_memory_bytes(cgroup: Path = Path("/sys/fs/cgroup")) -> int:
         unused = int((cgroup / "memory.max").read_text()) - int((cgroup / "memory.current").read_text())
         sizes = dict(line.split() for line in (cgroup / "memory.stat").read_text().splitlines())
         return min(available, unused + int(sizes["active_file"]) + int(sizes["inactive_file"]))
-    except (OSError, KeyError, ValueError):  # there is no container, or its limit is "max"
+    except OSError, KeyError, ValueError:  # there is no container, or its limit is "max"
         return available
 
 

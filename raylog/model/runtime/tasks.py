@@ -7,18 +7,15 @@ process.
 
 import asyncio
 from collections.abc import Awaitable, Coroutine, Iterable
-from typing import Any, TypeVar, overload
+from typing import Any, overload
 
 from raylog.model.runtime.unexpected import is_expected, report
-
-T = TypeVar("T")
-U = TypeVar("U")
 
 _CANCEL_AGAIN_S = 5.0
 """How long a cancelled task may take to clean up."""
 
 
-def start_background(work: Coroutine[Any, Any, T], name: str | None = None) -> asyncio.Task[T]:
+def start_background[T](work: Coroutine[Any, Any, T], name: str | None = None) -> asyncio.Task[T]:
     """Start a background task whose failure is logged immediately, even though no code awaits it. The caller must keep
     a reference to the task, so that Python does not garbage-collect it."""
     task = asyncio.get_running_loop().create_task(work, name=name)
@@ -31,7 +28,7 @@ def _report_failure(task: asyncio.Task[Any]) -> None:
         report("a background task failed", error)
 
 
-def resolve_with(future: asyncio.Future[T], work: Coroutine[Any, Any, T]) -> None:
+def resolve_with[T](future: asyncio.Future[T], work: Coroutine[Any, Any, T]) -> None:
     """Run ``work`` in a task, and pass its outcome to ``future``. Cancelling either cancels the other."""
 
     def pass_on(task: asyncio.Task[T]) -> None:
@@ -92,9 +89,9 @@ async def wait_for_cancelled(tasks: Iterable[asyncio.Future[Any]]) -> None:
 
 
 @overload
-async def gather(first: Awaitable[T], second: Awaitable[U], /) -> tuple[T, U]: ...
+async def gather[T, U](first: Awaitable[T], second: Awaitable[U], /) -> tuple[T, U]: ...
 @overload
-async def gather(*calls: Awaitable[T]) -> list[T]: ...
+async def gather[T](*calls: Awaitable[T]) -> list[T]: ...
 async def gather(*calls: Awaitable[Any]) -> Any:
     """Run the calls as ``asyncio.gather`` does, but never lose the caller's cancellation or timeout.
 

@@ -6,9 +6,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from queue import SimpleQueue
-from typing import Any, TypeVar
-
-_T = TypeVar("_T")
+from typing import Any
 
 
 class Threads:
@@ -23,7 +21,7 @@ class Threads:
         self._threads: list[threading.Thread] = []
         self._in_flight = 0
 
-    def __call__(self, work: Callable[..., _T], *arguments: object) -> asyncio.Future[_T]:
+    def __call__[T](self, work: Callable[..., T], *arguments: object) -> asyncio.Future[T]:
         """Start a call. It is skipped if its future is cancelled while it waits for a thread."""
         future = asyncio.get_running_loop().create_future()
         self._in_flight += 1

@@ -104,7 +104,7 @@ def exception_counts(folder: Path) -> list[ExceptionCount]:
 def _read_counts(path: Path) -> list[ExceptionCount]:
     try:
         return [ExceptionCount(**row) for row in json.loads(path.read_bytes())]
-    except (OSError, ValueError, TypeError):
+    except OSError, ValueError, TypeError:
         return []
 
 

@@ -44,7 +44,7 @@ class Subscription:
     """Patterns (RE2) by attribute. A pattern must match the whole value."""
 
     @classmethod
-    def of(cls, name: str, configs: Mapping[str, str]) -> "Subscription":
+    def of(cls, name: str, configs: Mapping[str, str]) -> Subscription:
         """Parse a subscription from its settings. Raises InvalidError if they are invalid."""
         values: dict[str, Any] = {
             key.name: key.parse(configs.get(key.name, key.default or "")) for key in CLIENT_METRICS.values()

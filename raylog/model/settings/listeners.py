@@ -46,7 +46,7 @@ class Listener:
     """Whether the listener's only client is the node's schema registry."""
 
     @classmethod
-    def sole(cls, bind: HostPort, security: ListenerSecurity = OPEN) -> "Listener":
+    def sole(cls, bind: HostPort, security: ListenerSecurity = OPEN) -> Listener:
         """Return the only listener of a cluster that does not use the ``listeners`` setting. Each broker is advertised
         at the address that its node registered with the controller."""
         advertised = HostPort(host="", port=bind.port)

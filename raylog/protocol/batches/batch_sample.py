@@ -75,6 +75,6 @@ def _is_suspect(batch: Buffer, header: BatchHeader, now_ms: int, *, keeps_times:
                 return True
             at += size
             place += 1
-    except (IndexError, CorruptError):
+    except IndexError, CorruptError:
         return True
     return at > end or (at == end) != (place == header.record_count)

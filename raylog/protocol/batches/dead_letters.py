@@ -69,7 +69,7 @@ def read_letter(record: Record) -> DeadLetter | None:
             reason=values.get(f"{_PREFIX}message", ""),
             record=_original(record, begins, values.get(_TIMESTAMP)),
         )
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return None
 
 

@@ -70,7 +70,7 @@ class Credentials:
     """OAUTHBEARER's extensions, as comma-separated key=value pairs."""
 
     @classmethod
-    def of(cls, properties: ClientProperties, token: str) -> "Credentials | None":
+    def of(cls, properties: ClientProperties, token: str) -> Credentials | None:
         """Return the credentials in the properties, or None without SASL. Only OAUTHBEARER uses ``token``."""
         if not properties.uses_sasl:
             return None
@@ -95,7 +95,7 @@ class Handshake:
         self._peer = peer
         self._versions: dict[int, tuple[int, int]] = {}
         """The version range that the broker supports, by API key."""
-        self._steps: Generator[Step, Any, None] | None = None
+        self._steps: Generator[Step, Any] | None = None
         self._completed_at_s = 0.0
         self.lifetime_s = math.inf
         """How long the broker keeps the SASL session."""
@@ -142,7 +142,7 @@ class Handshake:
             )
         return version
 
-    def _run(self, credentials: Credentials | None) -> Generator[Step, Any, None]:
+    def _run(self, credentials: Credentials | None) -> Generator[Step, Any]:
         if not self.is_negotiated:
             response = yield Step(ApiVersionsRequest(client_software_name="", client_software_version=""), 0)
             if response.error_code:
@@ -152,7 +152,7 @@ class Handshake:
             yield from self._select_mechanism(credentials.mechanism)
             yield from self._authenticate(credentials)
 
-    def _select_mechanism(self, mechanism: str) -> Generator[Step, Any, None]:
+    def _select_mechanism(self, mechanism: str) -> Generator[Step, Any]:
         response = yield Step(SaslHandshakeRequest(mechanism=mechanism), 1)
         if response.error_code and not response.mechanisms:
             raise MechanismError(
@@ -167,7 +167,7 @@ class Handshake:
         if mechanism not in MECHANISMS:
             raise NeedsLibrdkafkaError.of(mechanism)
 
-    def _authenticate(self, credentials: Credentials) -> Generator[Step, Any, None]:
+    def _authenticate(self, credentials: Credentials) -> Generator[Step, Any]:
         version = self.version_of(SaslAuthenticateRequest.__api_key__, 0, 2)
         exchange = sasl_exchange(credentials)
         message = next(exchange)
@@ -183,7 +183,7 @@ class Handshake:
                 return
 
 
-def sasl_exchange(credentials: Credentials) -> Generator[str, str, None]:
+def sasl_exchange(credentials: Credentials) -> Generator[str, str]:
     """Run a SASL mechanism as a generator that yields each client message and is sent each broker response.
 
     Raises InvalidError if the broker rejects a token, or fails to prove that it knows a SCRAM password.
@@ -200,7 +200,7 @@ def sasl_exchange(credentials: Credentials) -> Generator[str, str, None]:
         yield from _scram_exchange(credentials.mechanism, user, secret)
 
 
-def _scram_exchange(mechanism: str, user: str, password: str) -> Generator[str, str, None]:
+def _scram_exchange(mechanism: str, user: str, password: str) -> Generator[str, str]:
     """Run SCRAM (RFC 5802) as Kafka does: unlike SCRAM libraries, without normalising the name and password."""
     if not user:
         raise InvalidError(f"Cannot authenticate with {mechanism} without a user: set sasl.username and sasl.password.")

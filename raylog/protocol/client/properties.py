@@ -38,7 +38,7 @@ class NeedsLibrdkafkaError(InvalidError):
     """The properties ask for a kind of authentication that only librdkafka implements."""
 
     @classmethod
-    def of(cls, feature: str) -> "NeedsLibrdkafkaError":
+    def of(cls, feature: str) -> NeedsLibrdkafkaError:
         return cls(
             f"This operation cannot authenticate with {feature}: use a password, a client certificate, an OAuth client "
             "secret or a token file."

@@ -90,7 +90,7 @@ class ClientContext:
 
     @classmethod
     @lru_cache(maxsize=4096)  # all requests of a client repeat the same context, and most are heartbeats
-    def unpacked(cls, text: str | None) -> "ClientContext":
+    def unpacked(cls, text: str | None) -> ClientContext:
         """Parse the client details that a gateway has packed into a request's client id. Raises InvalidError if they
         are missing or malformed."""
         parts = (text or "").split("/", 5)
@@ -170,7 +170,7 @@ class JoinsInSource(NamedTuple):
         return json.dumps(self)
 
     @classmethod
-    def unpacked(cls, text: str) -> "JoinsInSource":
+    def unpacked(cls, text: str) -> JoinsInSource:
         """Parse the JSON arguments of a request to extend a transaction in a link's source cluster. They name the link,
         and the partition or group to add. Raises InvalidError if the text is malformed."""
         try:
@@ -179,7 +179,7 @@ class JoinsInSource(NamedTuple):
                 return cls(link, what, only_if_begun)
             topic, partition = what
             return cls(link, (topic, partition), only_if_begun)
-        except (ValueError, TypeError):
+        except ValueError, TypeError:
             raise InvalidError(
                 f"A request for a producer in a source cluster names no partition or group: {text!r}."
             ) from None

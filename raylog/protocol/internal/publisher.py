@@ -23,7 +23,7 @@ Respond = Callable[[Updates], None]
 class Cursor:
     """How far one subscriber has received one partition."""
 
-    def __init__(self, subscriber: "Subscriber", key: FeedKey, offset: int, wants_records: bool) -> None:
+    def __init__(self, subscriber: Subscriber, key: FeedKey, offset: int, wants_records: bool) -> None:
         self.subscriber = subscriber
         self.key = key
         self.offset = offset

@@ -37,9 +37,7 @@ class _WayState:
 class _Chunk:
     __slots__ = ("_sender", "buffers", "file", "is_open", "number", "pointer", "queued_s", "size_bytes", "way")
 
-    def __init__(
-        self, sender: "RelaySender", number: int, buffers: list[Buffer], size_bytes: int, now_s: float
-    ) -> None:
+    def __init__(self, sender: RelaySender, number: int, buffers: list[Buffer], size_bytes: int, now_s: float) -> None:
         self._sender = sender
         self.number = number
         self.buffers = buffers

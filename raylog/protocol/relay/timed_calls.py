@@ -3,7 +3,7 @@
 import asyncio
 from collections import deque
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from raylog.model.runtime.clock import Clock
 
@@ -17,8 +17,6 @@ _DOUBLING_BYTES = 1 << 20  # not final, because a benchmark scales it
 """An operation of this size may take twice as long as a small one."""
 _REPORTED_OVERDUE: Final = 4
 
-_T = TypeVar("_T")
-
 
 class TimedCalls:
     def __init__(self, clock: Clock, on_error: Callable[[BaseException], None]) -> None:
@@ -30,11 +28,11 @@ class TimedCalls:
         self._recent_s: deque[float] = deque(maxlen=_SAMPLES)
         self._count = 0
 
-    def watch(
+    def watch[T](
         self,
-        call: asyncio.Future[_T],
+        call: asyncio.Future[T],
         size_bytes: int,
-        on_result: Callable[[_T], None],
+        on_result: Callable[[T], None],
         on_failure: Callable[[], None],
         on_end: Callable[[], None] = lambda: None,
     ) -> None:

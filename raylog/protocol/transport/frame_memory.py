@@ -54,7 +54,7 @@ class Block:
 
     __slots__ = ("_memory", "_number", "view")
 
-    def __init__(self, memory: "FrameMemory", number: int, view: memoryview) -> None:
+    def __init__(self, memory: FrameMemory, number: int, view: memoryview) -> None:
         self._memory = memory
         self._number = number
         self.view = view
@@ -178,7 +178,7 @@ class SharedFrames:
                 self._view = memoryview(mmap.mmap(fd, 0, prot=mmap.PROT_READ))
             finally:
                 os.close(fd)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             correlation_id |= ERROR_BIT
         return _RESPONSE.pack(_I32.size, correlation_id)
 

@@ -59,7 +59,7 @@ async def _reacts(listener: HostPort, within_s: float, prompt: Callable[[asyncio
                 await greeting.came.wait()
             finally:
                 transport.abort()
-    except (OSError, UnicodeError):  # the latter for a malformed host name
+    except OSError, UnicodeError:  # the latter for a malformed host name
         return False
     return True
 

@@ -36,7 +36,7 @@ class TurnQueue:
         self._waiting: deque[Turns] = deque()
         self._is_scheduled = False
 
-    def add(self, turns: "Turns") -> None:
+    def add(self, turns: Turns) -> None:
         self._waiting.append(turns)
         self._schedule()
 

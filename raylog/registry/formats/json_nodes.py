@@ -48,9 +48,9 @@ class Node:
     kinds: frozenset[str] = KINDS
     values: dict[str, Any] = field(default_factory=dict)
     """The keywords without subschemas. ``enum`` maps the result of ``value_key`` to each value."""
-    single: dict[str, "Node"] = field(default_factory=dict)
-    lists: dict[str, tuple["Node", ...]] = field(default_factory=dict)
-    maps: dict[str, dict[str, "Node"]] = field(default_factory=dict)
+    single: dict[str, Node] = field(default_factory=dict)
+    lists: dict[str, tuple[Node, ...]] = field(default_factory=dict)
+    maps: dict[str, dict[str, Node]] = field(default_factory=dict)
     implied_kinds: frozenset[str] = frozenset()
     """The kinds that the keywords apply to, such as objects for ``properties``. All kinds if there is a ``type``."""
     has_default: bool = False
@@ -59,7 +59,7 @@ class Node:
     _fingerprints: dict[int, int] = field(default_factory=dict)
 
     @cached_property
-    def conjuncts(self) -> tuple["Node", ...]:
+    def conjuncts(self) -> tuple[Node, ...]:
         """This node and all that it includes through ``allOf``. A valid value satisfies each of them."""
         found, seen = [self], {self}
         for node in found:  # grows during the iteration
@@ -68,15 +68,15 @@ class Node:
         return tuple(found)
 
     @cached_property
-    def negation(self) -> "Node":
+    def negation(self) -> Node:
         return Node(single={"not": self})
 
     @property
-    def alternatives(self) -> tuple["Node", ...]:
+    def alternatives(self) -> tuple[Node, ...]:
         return self.lists.get("anyOf", ()) + self.lists.get("oneOf", ())
 
     @cached_property
-    def children(self) -> dict[tuple[str, int | str], "Node"]:
+    def children(self) -> dict[tuple[str, int | str], Node]:
         found: dict[tuple[str, int | str], Node] = {(name, ""): node for name, node in self.single.items()}
         found |= {(name, at): node for name, nodes in self.lists.items() for at, node in enumerate(nodes)}
         return found | {(name, key): node for name, nodes in self.maps.items() for key, node in nodes.items()}

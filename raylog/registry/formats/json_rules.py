@@ -80,11 +80,11 @@ class _Comparison:
         return memory.results[key]
 
     @property
-    def _exact(self) -> "_Comparison":
+    def _exact(self) -> _Comparison:
         return replace(self, is_lenient=False, is_exact=True)
 
     @property
-    def _deeper(self) -> "_Comparison":
+    def _deeper(self) -> _Comparison:
         return replace(self, depth=self.depth + 1)
 
     def _is_among(self, node: Node, others: Iterable[Node]) -> bool:

@@ -183,7 +183,7 @@ class Values:
         low, high = self.bound(kind, lower=True), self.bound(kind, lower=False)
         return low.value > -high.value or (low.value == -high.value and (low.is_exclusive or high.is_exclusive))
 
-    def at(self, member: Member, is_ruled_out: Callable[[Node], bool] = lambda _: False) -> "Values":
+    def at(self, member: Member, is_ruled_out: Callable[[Node], bool] = lambda _: False) -> Values:
         """Return the values of an item or property, assuming that no subschema with ``is_ruled_out`` evaluates it."""
         if isinstance(member, Item) and member.index >= -self.bound("array", lower=False).value:
             return Values(kinds=frozenset())

@@ -120,7 +120,7 @@ def _file(name: str, text: str, available: Mapping[str, File]) -> File:
     if is_descriptor(PROTOBUF, text):
         try:
             file = descriptor_pb2.FileDescriptorProto.FromString(base64.b64decode(text))
-        except (ValueError, DecodeError):
+        except ValueError, DecodeError:
             raise InvalidError("it is neither .proto text nor a base64 FileDescriptorProto") from None
     else:
         if _META_OPTION.search(text) and "confluent/meta.proto" not in text:  # Kafka Connect omits the import

@@ -79,7 +79,7 @@ def _outcome(function: str, arguments: tuple[Any, ...]) -> tuple[Any, str]:
         return _FUNCTIONS[function](*arguments), ""
     except RecursionError:
         return None, "it is nested too deeply"
-    except (MemoryError, OSError):
+    except MemoryError, OSError:
         raise  # the machine is at fault, not the schema, so the process exits and the caller may try again
     except Exception as error:  # noqa: BLE001  (the parsing libraries raise any type of error for malformed input)
         complaint = str(error) if isinstance(error, InvalidError) else f"{type(error).__name__}: {error}"

@@ -74,7 +74,7 @@ class ObjectRange(NamedTuple):
             return run
         return assigned(run, self.first_offset, self.missing_epoch, self.append_time_ms)
 
-    def joined(self, after: "ObjectRange") -> "ObjectRange | None":
+    def joined(self, after: ObjectRange) -> ObjectRange | None:
         """Return one range that covers this one and ``after``, if ``after`` directly follows it in the same object.
         Otherwise return None. Ranges in uploads are never merged, because each needs its own offsets filled in."""
         is_next = after.key == self.key and after.position == self.position + self.size_bytes
@@ -104,7 +104,7 @@ class ReadPlan:
         """The offset after the plan's last record, or -1 if the plan is empty."""
         return self.ranges[-1].last_offset + 1 if self.ranges else -1
 
-    def onward(self, offset: int) -> "ReadPlan | None":
+    def onward(self, offset: int) -> ReadPlan | None:
         """Return the rest of the plan, starting with the range that contains or follows ``offset``. Return None if the
         offset is outside the plan."""
         ranges = self.ranges

@@ -8,14 +8,11 @@ deletes the hidden objects (``raylog.backup.first_start``).
 
 from collections.abc import AsyncIterator, Mapping
 from contextlib import aclosing
-from typing import TypeVar
 
 from raylog.model.errors import CorruptError, InvalidError, NewerFormatError, NotFoundError
 from raylog.storage.identity import CopyRecord, LogEnd, read_copy_record, read_identity
 from raylog.storage.keys import ObjectKind, object_name
 from raylog.storage.stores.object_store import ObjectMeta, ObjectStore, Request, Send, StoreWrapper
-
-T = TypeVar("T")
 
 
 def is_beyond(ends: Mapping[str, LogEnd], key: str) -> bool:
@@ -60,7 +57,7 @@ class BackupView(StoreWrapper):
                 if ends is None or not is_beyond(ends, found.key):
                     yield found
 
-    async def _request(self, request: Request, send: Send[T]) -> T:
+    async def _request[T](self, request: Request, send: Send[T]) -> T:
         if request.kind == "head" and (ends := await self._ends()) is not None and is_beyond(ends, request.key):
             raise NotFoundError(f"{request.key} is not part of the last complete copy in {self.url}.")
         return await send(self._inner)

@@ -15,7 +15,6 @@ only in the real parent.
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable
-from typing import TypeVar
 
 from raylog.model.errors import InvalidError, NotFoundError, RaylogError, RetryError
 from raylog.model.runtime.clock import Random
@@ -26,8 +25,6 @@ from raylog.storage.slot_format import WRITER_ID_BYTES
 from raylog.storage.stores.backup_view import BackupView
 from raylog.storage.stores.object_store import ObjectMeta, ObjectStore, Request, Send, StoreWrapper, first_object
 from raylog.storage.stores.retrying_store import RetryingStore
-
-T = TypeVar("T")
 
 Open = Callable[[str], Awaitable[ObjectStore]]
 """Opens the parent, by its URL. Raises InvalidError if it does not exist."""
@@ -165,7 +162,7 @@ class BranchStore(StoreWrapper):
         for parent in self._parents.values():
             await parent.close()
 
-    async def _request(self, request: Request, send: Send[T]) -> T:
+    async def _request[T](self, request: Request, send: Send[T]) -> T:
         stands_alone = self._has_read_link and self._link is None
         try:
             return await send(self._inner)
@@ -187,7 +184,7 @@ class BranchStore(StoreWrapper):
             self._log_loss(error)
             raise
 
-    async def _read_from_parent(self, link: ParentLink, send: Send[T]) -> T:
+    async def _read_from_parent[T](self, link: ParentLink, send: Send[T]) -> T:
         parent = await self._verified_parent(link)
         try:
             result = await send(parent)

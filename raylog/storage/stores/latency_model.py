@@ -17,12 +17,9 @@ import math
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TypeVar
 
 from raylog.model.runtime.clock import Clock, Random
 from raylog.storage.stores.object_store import ObjectMeta, ObjectStore, Request, Send, StoreWrapper
-
-T = TypeVar("T")
 
 _Z99 = 2.326
 """The 99th percentile of the standard normal distribution."""
@@ -134,12 +131,12 @@ class SlowStore(StoreWrapper):
         for meta in await self._request(Request("list", prefix), snapshot):
             yield meta
 
-    async def _request(self, request: Request, send: Send[T]) -> T:
+    async def _request[T](self, request: Request, send: Send[T]) -> T:
         latency = self._latency.put if request.kind == "put_if_absent" else getattr(self._latency, request.kind)
         extra_s = self._brake.extra_s() if self._brake else 0.0
         return await self._taking(latency.draw_s(self._rng, request.size_bytes) + extra_s, send)
 
-    async def _taking(self, seconds: float, send: Send[T]) -> T:
+    async def _taking[T](self, seconds: float, send: Send[T]) -> T:
         await self._clock.sleep(seconds / 2)
         acted_at_s = self._clock.monotonic()
         response = await send(self._inner)

@@ -30,7 +30,7 @@ from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from itertools import islice
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 from weakref import WeakValueDictionary
 
 from raylog.model.errors import AlreadyExistsError, InvalidError, NotFoundError, RetryError
@@ -175,8 +175,6 @@ class FileRanges:
         return True
 
 
-T = TypeVar("T")
-
 TEMP_FOLDER = ".raylog-tmp"
 _LIST_CHUNK = 1000
 _INLINE_READ_BYTES_MAX = 1 << 20
@@ -223,7 +221,7 @@ class LocalStore:
         self._measuring: Future[None] | None = None
 
     @classmethod
-    async def open(cls, root: Path, *, threads: int = 8, is_direct: bool = False) -> "LocalStore":
+    async def open(cls, root: Path, *, threads: int = 8, is_direct: bool = False) -> LocalStore:
         """Open the folder ``root`` as an object store. Create it if it is missing, and remove the temporary files that
         crashed processes have left. Raises InvalidError if the folder cannot be used as a bucket."""
         store = cls(root, threads=threads, is_direct=is_direct)
@@ -310,7 +308,7 @@ class LocalStore:
         past_cache = self._is_direct and self.has_files and self._bypass.should_bypass(key, total_bytes(body))
         await self._run(lambda: self._put_now(key, body, overwrite=overwrite, past_cache=past_cache))
 
-    async def _run(self, call: Callable[[], T]) -> T:
+    async def _run[T](self, call: Callable[[], T]) -> T:
         try:
             return await asyncio.get_running_loop().run_in_executor(self._threads, call)
         except OSError as error:
@@ -454,7 +452,7 @@ def _walk(folder: Path, folder_key: str, prefix: str, start_after: str, *, is_nf
                 for entry in entries
                 if not is_deleted_file(entry.name)
             )
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return
     for key, entry in children:
         if key.endswith("/"):

@@ -8,7 +8,6 @@ one GET that another store would need.
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import aclosing
-from typing import TypeVar
 
 from prometheus_client import CollectorRegistry, Counter, Histogram
 
@@ -17,8 +16,6 @@ from raylog.model.runtime.buffered_metrics import BufferedCounter
 from raylog.model.runtime.clock import Clock
 from raylog.protocol.gather import FileRange
 from raylog.storage.stores.object_store import ObjectMeta, ObjectStore, Request, Send, StoreWrapper
-
-T = TypeVar("T")
 
 _BUCKETS_S = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0)
 _FAILURES = ((AlreadyExistsError, "exists"), (NotFoundError, "not_found"), (RetryError, "retry"), (Exception, "error"))
@@ -97,7 +94,7 @@ class MeteredStore(StoreWrapper):
         self._file_ranges.publish()
         self._file_bytes.publish()
 
-    async def _request(self, request: Request, send: Send[T]) -> T:
+    async def _request[T](self, request: Request, send: Send[T]) -> T:
         kind, started = request.kind, self._clock.monotonic()
         outcome = "cancelled"
         try:

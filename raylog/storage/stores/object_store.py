@@ -21,7 +21,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
 from enum import IntEnum
-from typing import Any, Literal, NamedTuple, Protocol, Self, TypeVar
+from typing import Any, Literal, NamedTuple, Protocol, Self
 
 from raylog.model.errors import InvalidError
 from raylog.model.runtime.buffers import Buffer, total_bytes
@@ -157,8 +157,7 @@ class Request(NamedTuple):
     priority: Priority = Priority.TAIL
 
 
-T = TypeVar("T")
-Send = Callable[[ObjectStore], Coroutine[Any, Any, T]]
+type Send[T] = Callable[[ObjectStore], Coroutine[Any, Any, T]]
 """Sends a request to a store."""
 
 
@@ -176,7 +175,7 @@ class StoreWrapper(ABC):
         await self.close()
 
     @abstractmethod
-    async def _request(self, request: Request, send: Send[T]) -> T: ...
+    async def _request[T](self, request: Request, send: Send[T]) -> T: ...
 
     async def put(self, key: str, body: Sequence[Buffer], *, priority: Priority = Priority.TAIL) -> None:
         request = Request("put", key, total_bytes(body), priority)

@@ -3,7 +3,7 @@
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from raylog.model.errors import RetryError
 from raylog.model.runtime.tasks import discard_result, wait_and_discard
@@ -38,10 +38,7 @@ class HedgeDelay:
             self.current_s = min(self._max_s, max(self._min_s, percentile_s))
 
 
-T = TypeVar("T")
-
-
-async def within(seconds: float, call: Awaitable[T]) -> T:
+async def within[T](seconds: float, call: Awaitable[T]) -> T:
     """Await the call with a timeout. On expiry, cancel it and raise RetryError. The call may still have taken
     effect."""
     try:
@@ -53,7 +50,7 @@ async def within(seconds: float, call: Awaitable[T]) -> T:
         raise RetryError(f"no response within {seconds:.3g} s") from None
 
 
-async def hedged(delay_s: float, call: Callable[[], Coroutine[Any, Any, T]], *, more: int = 1) -> T:
+async def hedged[T](delay_s: float, call: Callable[[], Coroutine[Any, Any, T]], *, more: int = 1) -> T:
     """Run ``call``, and start ``more`` additional copies if it has not finished after ``delay_s``. The first success
     wins.
 
@@ -62,7 +59,7 @@ async def hedged(delay_s: float, call: Callable[[], Coroutine[Any, Any, T]], *, 
     return await hedge_running(asyncio.ensure_future(call()), delay_s, call, more=more)
 
 
-async def hedge_running(
+async def hedge_running[T](
     first: asyncio.Future[T], delay_s: float, call: Callable[[], Coroutine[Any, Any, T]], *, more: int = 1
 ) -> T:
     """Await ``first``, a request that is already in flight. If it takes another ``delay_s``, start ``more`` duplicates

@@ -7,14 +7,11 @@ once that credential has expired.
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
-from typing import Generic, TypeVar
 
 from raylog.model.errors import RaylogError, RetryError
 from raylog.model.runtime.clock import Clock, SystemClock
 from raylog.model.runtime.logs import fields, role_logger
 from raylog.model.runtime.tasks import wait_for_cancelled
-
-Secret = TypeVar("Secret")
 
 _LOG = role_logger("store")
 _RENEWAL_LEAD_S = 300
@@ -26,7 +23,7 @@ EXPIRY_MARGIN_S = 10
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Credential(Generic[Secret]):
+class Credential[Secret]:
     secret: Secret = field(repr=False)
     expires_at_s: float | None = None
     """The expiry in Unix seconds, or None if the credential never expires."""
@@ -37,7 +34,7 @@ class Credential(Generic[Secret]):
         return self.expires_at_s is None or now_s < self.expires_at_s - EXPIRY_MARGIN_S
 
 
-class Renewer(Generic[Secret]):
+class Renewer[Secret]:
     """Caches the credential that ``fetch`` returns, and runs one ``fetch`` at a time to renew it."""
 
     def __init__(self, fetch: Callable[[], Awaitable[Credential[Secret]]], clock: Clock | None = None) -> None:

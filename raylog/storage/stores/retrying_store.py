@@ -21,7 +21,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
 from contextlib import aclosing, asynccontextmanager, contextmanager
 from itertools import count
-from typing import Any, TypeVar
+from typing import Any
 
 from raylog.model.errors import AlreadyExistsError, InvalidError, NotFoundError, RefusedError, RetryError
 from raylog.model.limits.storage import StoreLimits
@@ -34,7 +34,6 @@ from raylog.storage.gathered_write import pieces
 from raylog.storage.stores.object_store import ObjectMeta, ObjectStore, Priority, Request, Send, StoreWrapper
 from raylog.storage.stores.race import HedgeDelay, hedged, within
 
-T = TypeVar("T")
 Put = Callable[[], Coroutine[Any, Any, None]]
 
 _LOG = role_logger("store")
@@ -117,7 +116,7 @@ class RetryingStore(StoreWrapper):
             request = Request("delete", keys[0], len(keys) * _DELETE_BYTES, Priority.BACKGROUND)
             await self._request(request, lambda store: store.delete(keys))
 
-    async def _request(self, request: Request, send: Send[T]) -> T:
+    async def _request[T](self, request: Request, send: Send[T]) -> T:
         kind, key, size, priority = request
         return await self._with_retries(
             f"{_DOING[kind]} {key}", lambda: self._attempt(priority, size, send), is_write=kind in _WRITES
@@ -150,13 +149,13 @@ class RetryingStore(StoreWrapper):
         except NotFoundError:
             return False  # The object was there, and has been deleted since. So it was not a log's newest slot.
 
-    async def _attempt(self, priority: Priority, size: int, send: Send[T]) -> T:
+    async def _attempt[T](self, priority: Priority, size: int, send: Send[T]) -> T:
         async with self._gate.place(priority):
             response = await within(self._limits.attempt_s_max + size / self._limits.bytes_per_s_min, send(self._inner))
         self._has_worked = True
         return response
 
-    async def _with_retries(self, what: str, attempt: Callable[[], Coroutine[Any, Any, T]], *, is_write: bool) -> T:
+    async def _with_retries[T](self, what: str, attempt: Callable[[], Coroutine[Any, Any, T]], *, is_write: bool) -> T:
         give_up = self._clock.monotonic() + self._limits.patience_s
         with self._track_pending():
             for failures in count():
@@ -179,7 +178,7 @@ class RetryingStore(StoreWrapper):
         is_answered = True
         try:
             yield
-        except (RetryError, asyncio.CancelledError):
+        except RetryError, asyncio.CancelledError:
             is_answered = False
             raise
         finally:

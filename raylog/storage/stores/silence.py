@@ -29,13 +29,13 @@ async def is_responsive(store: ObjectStore) -> bool:
             await store.head(_NO_KEY)
     except NotFoundError:
         return True
-    except (TimeoutError, RaylogError):
+    except TimeoutError, RaylogError:
         return False
     return True
 
 
 async def report_silence(
-    store: "RetryingStore",
+    store: RetryingStore,
     controller: ControllerClient,
     node: str,
     clock: Clock,

@@ -77,7 +77,7 @@ async def open_store(
     clock: Clock,
     rng: Random,
     limits: Limits | None = None,
-    registry: "CollectorRegistry | None" = None,
+    registry: CollectorRegistry | None = None,
     is_proven: bool = False,
     may_be_backup: bool = False,
 ) -> BranchStore:
@@ -211,7 +211,7 @@ async def bucket_settings(url: str, deleted_key: str | None = None) -> BucketSet
         await store.close()
 
 
-async def _open_s3(place: str, options: Mapping[str, str], limits: StoreLimits) -> "S3Store":
+async def _open_s3(place: str, options: Mapping[str, str], limits: StoreLimits) -> S3Store:
     from raylog.storage.stores.s3.s3_location import S3Location
     from raylog.storage.stores.s3.s3_store import S3Store
 
@@ -227,7 +227,7 @@ async def _open_s3(place: str, options: Mapping[str, str], limits: StoreLimits) 
     return await S3Store.open(location, limits)
 
 
-def _google_bucket(place: str, options: Mapping[str, str]) -> "GoogleBucket":
+def _google_bucket(place: str, options: Mapping[str, str]) -> GoogleBucket:
     from raylog.storage.stores.clouds.google_bucket import GoogleBucket
 
     name, _, prefix = place.partition("/")
@@ -235,7 +235,7 @@ def _google_bucket(place: str, options: Mapping[str, str]) -> "GoogleBucket":
     return GoogleBucket(name=name, prefix=prefix.strip("/"), endpoint=endpoint)
 
 
-def _azure_bucket(place: str, options: Mapping[str, str]) -> "AzureBucket":
+def _azure_bucket(place: str, options: Mapping[str, str]) -> AzureBucket:
     from raylog.storage.stores.clouds.azure_bucket import AzureBucket
 
     name, _, prefix = place.partition("/")

@@ -10,7 +10,7 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import Future
 from pathlib import Path
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from raylog.model.runtime import system
 from raylog.model.runtime.clock import Clock
@@ -18,7 +18,6 @@ from raylog.storage.disk_room import write_unless_full
 from raylog.storage.wals.wal_disk import PosixDisk
 from raylog.storage.wals.wal_pool import Offload
 
-T = TypeVar("T")
 PROBE_S_MAX: Final = 1.5
 """A volume that takes longer to pass a probe counts as unusable."""
 
@@ -37,7 +36,7 @@ class TimedOffload:
         """How long work has been pending without any of it completing, or 0 if none is pending."""
         return self._clock.monotonic() - self._silent_since_s if self._pending_count else 0.0
 
-    async def __call__(self, work: Callable[[], T], /) -> T:
+    async def __call__[T](self, work: Callable[[], T], /) -> T:
         if not self._pending_count:
             self._silent_since_s = self._clock.monotonic()
         self._pending_count += 1

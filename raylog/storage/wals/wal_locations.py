@@ -3,7 +3,7 @@ mounted volume, and one bucket of a ``zones`` WAL."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from raylog.model.errors import AlreadyExistsError, NotFoundError, RetryError, reading
 from raylog.model.ids import LeaderId, LogEpoch
@@ -12,8 +12,6 @@ from raylog.storage.stores.object_store import ObjectMeta, ObjectStore, Priority
 from raylog.storage.wals.wal_disk import WalDisk
 from raylog.storage.wals.wal_format import highest_fence_mark
 from raylog.storage.wals.zone_format import SEAL_BYTES
-
-T = TypeVar("T")
 
 _LISTING_S_MAX: Final = 10.0
 """The timeout for listing the leaders in a WAL bucket. The store itself sets no overall timeout on listings."""
@@ -43,7 +41,7 @@ class DiskLocation:
     async def exists(self) -> bool:
         return await self.call(self._disk.exists)
 
-    async def call(self, work: Callable[[], T]) -> T:
+    async def call[T](self, work: Callable[[], T]) -> T:
         """Run blocking work on the disk. Raises RetryError in place of OSError."""
         try:
             with reading(f"The WAL {self._name}"):

@@ -45,7 +45,7 @@ class WalOwner:
         return encode_fields({"id": self.bucket.bucket_id, "bucket": self.bucket.url, "wal": self.wal_url})
 
     @classmethod
-    def decode(cls, data: bytes) -> "WalOwner":
+    def decode(cls, data: bytes) -> WalOwner:
         """Decode the record that says which cluster's bucket a WAL belongs to. Raises CorruptError."""
         with decoded_fields(data) as values:
             bucket = BucketRef(bucket_id=str(values["id"]), url=str(values["bucket"]))

@@ -21,7 +21,7 @@ import errno
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from raylog.model.ids import LogEpoch
 from raylog.model.runtime.clock import Clock
@@ -31,7 +31,6 @@ from raylog.storage.disk_room import NO_SPACE, write_unless_full
 from raylog.storage.wals.wal_disk import SegmentFile, WalDisk
 from raylog.storage.wals.wal_format import HEADER_ALIGNMENT_BYTES
 
-_T = TypeVar("_T")
 _SPARES_KEPT = 2
 _UNUSED_SECONDS = 60.0
 """Spares beyond ``_SPARES_KEPT`` are deleted when no spare has been used for this long, or up to twice as long."""
@@ -48,7 +47,7 @@ _BLANK = bytes(HEADER_ALIGNMENT_BYTES)
 class Offload(Protocol):
     """Runs blocking work outside the event loop. The simulation runs the work inline instead."""
 
-    def __call__(self, work: Callable[[], _T], /) -> Awaitable[_T]: ...
+    def __call__[T](self, work: Callable[[], T], /) -> Awaitable[T]: ...
 
     def close(self) -> None: ...
 
@@ -61,7 +60,7 @@ class ThreadOffload:
         self._threads = Threads(name, 3)
         self._is_closed = False
 
-    def __call__(self, work: Callable[[], _T], /) -> Awaitable[_T]:
+    def __call__[T](self, work: Callable[[], T], /) -> Awaitable[T]:
         if self._is_closed:
             raise RuntimeError("The WAL is closed.")
         return self._threads(work)

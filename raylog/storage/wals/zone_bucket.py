@@ -19,7 +19,7 @@ successful PUT by itself proves to A that it still holds the WAL.
 import asyncio
 import math
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from raylog.model.errors import FencedError, InvalidError, NotFoundError, RetryError, reading
 from raylog.model.ids import LeaderId, LogEpoch, Lsn
@@ -36,8 +36,6 @@ from raylog.storage.stores.object_store import ObjectMeta, ObjectStore, Priority
 from raylog.storage.wals.wal_locations import BucketLocation, epoch_of_key, epoch_prefix, is_written, wal_prefix
 from raylog.storage.wals.wal_owner import Claimant, Ownership
 from raylog.storage.wals.zone_format import GroupMeta
-
-T = TypeVar("T")
 
 WINDOW = 16
 """The maximum number of PUTs that a writer may have in flight to one bucket. This is part of the format, because a new
@@ -60,7 +58,7 @@ class Group(NamedTuple):
     number: int
     meta: GroupMeta
     body_bytes: int
-    bucket: "ZoneBucket"
+    bucket: ZoneBucket
 
     async def read(self) -> bytes | None:
         """Read this WAL object's encoded entries. Return None if they have been flushed and the object deleted.
@@ -188,7 +186,7 @@ class ZoneBucket:
         with reading(f"'{meta.key}'"):
             return Group(epoch, record.slot, GroupMeta.decode(group), record.body_bytes, self)
 
-    async def unless_deleted(self, read: Awaitable[T]) -> T | None:
+    async def unless_deleted[T](self, read: Awaitable[T]) -> T | None:
         """Await the read of a WAL object during recovery, and return None if the object has been deleted.
 
         That is harmless if the previous writer deleted it, because its entries are then in the slots that this leader

@@ -42,7 +42,7 @@ class GroupMeta(NamedTuple):
         return json.dumps(values, separators=(",", ":")).encode()
 
     @classmethod
-    def decode(cls, meta: bytes) -> "GroupMeta":
+    def decode(cls, meta: bytes) -> GroupMeta:
         """Decode the metadata of a zones WAL object. Raises CorruptError."""
         try:
             values = json.loads(meta)

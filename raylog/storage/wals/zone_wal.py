@@ -22,7 +22,6 @@ from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import combinations
-from typing import TypeVar
 
 from raylog.model.errors import CorruptError, RetryError
 from raylog.model.ids import LeaderId, LogEpoch, Lsn
@@ -38,8 +37,6 @@ from raylog.storage.wals.wal_owner import Claimant, ForeignWalError
 from raylog.storage.wals.zone_bucket import PIPELINED_BYTES_MAX, UNUSABLE, Group, ZoneBucket
 from raylog.storage.wals.zone_format import GroupMeta, encode_entries
 from raylog.storage.wals.zone_recovery import Leftovers, read_entries
-
-T = TypeVar("T")
 
 _OPEN_AGAIN_S = 0.5
 _RANGES_MAX = 1 << 16
@@ -148,7 +145,7 @@ class ZoneWal:
             stores = await self._open_stores()
             self._buckets = [ZoneBucket(store, self._leader_id, clock=self._clock, rng=self._rng) for store in stores]
 
-    async def _from_majority(self, call: Callable[[ZoneBucket], Awaitable[T]]) -> list[T]:
+    async def _from_majority[T](self, call: Callable[[ZoneBucket], Awaitable[T]]) -> list[T]:
         """Run ``call`` on every bucket, and return the results of the first majority to succeed. Raises ForeignWalError
         if a majority belongs to another cluster, and RetryError if a majority is unusable for any other mix of reasons.
         """

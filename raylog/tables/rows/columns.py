@@ -122,7 +122,7 @@ class Columns:
             self._schema_of = registry.table_schema_of
 
     @classmethod
-    def of(cls, settings: TopicConfig, topic: str, registry: SchemaRegistry | None = None) -> "Columns":
+    def of(cls, settings: TopicConfig, topic: str, registry: SchemaRegistry | None = None) -> Columns:
         return cls(
             settings.table_schema,
             registry,

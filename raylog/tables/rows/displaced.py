@@ -106,7 +106,7 @@ def _in_other(columns: list[Column], texts: pa.Array) -> dict[str, Any]:
     for text in pc.unique(texts.filter(pc.match_substring_regex(texts, _EMPTY))).to_pylist():
         try:
             fields = json.loads(text)
-        except (ValueError, RecursionError):  # another engine may have written anything
+        except ValueError, RecursionError:  # another engine may have written anything
             continue
         for name in by_field.keys() & fields.keys() if isinstance(fields, dict) else ():
             if fields[name] is not None:

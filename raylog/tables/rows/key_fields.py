@@ -22,7 +22,7 @@ class KeyField:
     name: str
     default: bytes = b""
     """The JSON of a value that means unset, as null does."""
-    fields: Mapping[str, "KeyField"] | None = None
+    fields: Mapping[str, KeyField] | None = None
     """The fields of a record, or of the records in a list, by their names in this schema."""
 
     def canonical(self, value: Any) -> Any:

@@ -35,7 +35,7 @@ class Column:
     kind: str
     scalar: pa.DataType = None
     """The type of a scalar, or of a map's keys."""
-    children: list["Column"] = field(default_factory=list)
+    children: list[Column] = field(default_factory=list)
     """A struct's fields. A list or a map has one child."""
     meaning: str = ""
     """``UNION`` for a struct, ``JSON`` for a string or a unit for an integer, if one of them applies."""
@@ -48,7 +48,7 @@ class Column:
     """Whether the running ``fit`` added the column, so that its type can still change freely."""
 
     @classmethod
-    def of(cls, name: str, type_: pa.DataType) -> "Column":
+    def of(cls, name: str, type_: pa.DataType) -> Column:
         if pa.types.is_struct(type_):
             return cls(name=name, kind=STRUCT, children=[cls.of(one.name, one.type) for one in type_])
         if pa.types.is_map(type_):
@@ -67,7 +67,7 @@ class Column:
         """Return the type of this list or map, given the type of its items."""
         return pa.map_(self.scalar, items) if self.kind == MAP else pa.list_(pa.field("element", items))
 
-    def families(self) -> list[list["Column"]]:
+    def families(self) -> list[list[Column]]:
         """Return the columns of each field of this struct: the first one, followed by its siblings."""
         found = {child.name: [child] for child in self.children if not child.sibling_of}
         for child in self.children:
@@ -75,7 +75,7 @@ class Column:
                 found[child.sibling_of].append(child)
         return list(found.values())
 
-    def walk(self) -> Iterator["Column"]:
+    def walk(self) -> Iterator[Column]:
         yield self
         for child in self.children:
             yield from child.walk()
@@ -95,7 +95,7 @@ class Layout:
     key_fields: KeyFields = field(default_factory=dict)
 
     @classmethod
-    def of(cls, schema: pa.Schema) -> "Layout":
+    def of(cls, schema: pa.Schema) -> Layout:
         """Return the layout of a table without stored identities."""
         return cls(Column.of("", pa.struct(schema)))
 

@@ -37,7 +37,7 @@ class Source:
     kind: str
     """The kind of column for the values, or ``VARIANTS``."""
     values: pa.Array
-    children: list["Source"] = field(default_factory=list)
+    children: list[Source] = field(default_factory=list)
     identity: Identity = Identity("")  # noqa: RUF009  (a tuple)
     meaning: str = ""
     """See ``Column.meaning``."""
@@ -62,7 +62,7 @@ class Source:
         type_ = self.values.type
         return _LABELS.get(type_) or str(type_).partition("[")[0].partition("128")[0].partition("_")[0]
 
-    def alternatives(self) -> list["Source"]:
+    def alternatives(self) -> list[Source]:
         """Return one source for each variant, also of the items of a list or map."""
         if self.kind == VARIANTS:
             return [one for child in self.children for one in child.alternatives()]
@@ -70,7 +70,7 @@ class Source:
             return [replace(self, children=[items]) for items in self.children[0].alternatives()]
         return [self]
 
-    def as_number(self) -> "Source | None":
+    def as_number(self) -> Source | None:
         """Return a source without values that declares one numeric column for a union of numbers, which queries can
         sum. Return None for other types."""
         if self.kind in (LIST, MAP):
@@ -82,7 +82,7 @@ class Source:
         type_ = pa.int64() if all(map(pa.types.is_integer, types)) else pa.float64()
         return Source(kind=SCALAR, values=pa.array([], type_), identity=self.identity)
 
-    def as_union(self) -> "Source":
+    def as_union(self) -> Source:
         """Return the values as a union that has only the branches of their types."""
         found: dict[str, list[Source]] = {}
         for one in self.children if self.kind == VARIANTS else [self]:
@@ -90,7 +90,7 @@ class Source:
         branches = [replace(_variants(each), identity=Identity(name, marks.BRANCH)) for name, each in found.items()]
         return Source(kind=STRUCT, meaning=UNION, values=self.values, children=branches)
 
-    def within(self, levels: int = _LEVELS_MAX) -> "Source":
+    def within(self, levels: int = _LEVELS_MAX) -> Source:
         """Return the source with JSON text in place of whatever is nested more than ``levels`` deep."""
         if self.kind == SCALAR:
             return self

@@ -8,7 +8,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Final, TypeVar, cast
+from typing import Final, cast
 
 import numpy as np
 import pyarrow as pa
@@ -38,7 +38,6 @@ from raylog.tables.upserts.versions import (
     truncated,
 )
 
-T = TypeVar("T")
 _FETCH_BYTES: Final = 64 << 20
 """The limit on the rows or values that are fetched together. Above it, the work is split in half."""
 
@@ -252,7 +251,7 @@ def _has_key(versions: pa.Table, keys: pa.Array | pa.ChunkedArray) -> np.ndarray
     return cast(np.ndarray, pc.is_in(versions[ROW_KEY], keys).to_numpy())
 
 
-def _in_parts(write: Callable[[Sequence[T]], list[DataFile]], items: Sequence[T]) -> Iterable[DataFile]:
+def _in_parts[T](write: Callable[[Sequence[T]], list[DataFile]], items: Sequence[T]) -> Iterable[DataFile]:
     start, size = 0, len(items)
     while part := items[start : start + size]:
         try:

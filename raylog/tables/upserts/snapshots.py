@@ -56,7 +56,7 @@ class Delta:
     with_new_deletes: set[str] = field(default_factory=set)
     """The paths of the data files for which ``added`` has a delete file that replaces all earlier ones."""
 
-    def include(self, others: Iterable["Delta"]) -> "Delta":
+    def include(self, others: Iterable[Delta]) -> Delta:
         for other in others:
             self.added += other.added
             self.removed |= other.removed

@@ -71,7 +71,7 @@ class Source:
     delete_paths: Sequence[str] = ()
 
     @classmethod
-    def of(cls, live: LiveFile, origin: Origin, schema: pa.Schema) -> "Source":
+    def of(cls, live: LiveFile, origin: Origin, schema: pa.Schema) -> Source:
         key = field_id(schema.field(ROW_KEY))
         return cls(
             path=live.path,

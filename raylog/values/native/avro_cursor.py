@@ -36,7 +36,7 @@ class Cursor:
         self._ends = ends
 
     @classmethod
-    def of(cls, values: pa.Array) -> "Cursor":
+    def of(cls, values: pa.Array) -> Cursor:
         data, bounds = bytes_of(values)
         shared = _Shared(data if len(data) else np.zeros(1, np.uint8), _SMALL_STEPS_MIN + len(values) // _FEW_VALUES)
         return cls(shared, bounds[:-1].astype(np.int64), bounds[1:].astype(np.int64))
@@ -49,11 +49,11 @@ class Cursor:
         """The unread size of each value, which is negative for a declined one."""
         return self._ends - self._at
 
-    def fork(self, indices: Any) -> "Cursor":
+    def fork(self, indices: Any) -> Cursor:
         """Return a cursor over the values at ascending ``indices``. Pass it to ``join`` afterwards."""
         return Cursor(self._shared, self._at[indices], self._ends[indices])
 
-    def join(self, indices: Any, fork: "Cursor") -> None:
+    def join(self, indices: Any, fork: Cursor) -> None:
         self._at[indices] = fork._at
 
     def decline(self, which: Any) -> None:

@@ -51,7 +51,7 @@ def protobuf_decoder(message: Any, fields: pa.StructType, to_text: ToText) -> Na
 
         name, convert = plain.add_struct(message, fields)
         batch_class = GetMessageClass(_batch_of(message))
-    except (ImportError, _UnsupportedError):
+    except ImportError, _UnsupportedError:
         return None
     batch = _batch_of(DescriptorPool().AddSerializedFile(plain.file.SerializeToString()).message_types_by_name[name])
     return partial(_decode, batch_class, HandlerPool([batch.file]).get_for_message(batch), convert)
@@ -103,7 +103,7 @@ def _joined(values: pa.Array) -> bytes:
 def _parsed(message_class: Any, data: bytes) -> Any:
     try:
         return message_class.FromString(data)
-    except (DecodeError, ValueError):
+    except DecodeError, ValueError:
         return None
 
 
@@ -111,7 +111,7 @@ def _accepted(convert: Convert, positions: Positions, values: pa.Array) -> Itera
     """Convert the values, and leave out small groups around those that fail."""
     try:
         found = convert(values)
-    except (ValueError, MisfitError):
+    except ValueError, MisfitError:
         size = max(_DECLINED_MAX, -(-len(values) // _PARTS))
         for first in range(0, len(values), size) if len(values) > size else ():
             part = np.arange(first, min(first + size, len(values)))

@@ -97,5 +97,5 @@ def _types(members: list[str]) -> dict[str, str]:
 def _find(name: str) -> Any:
     try:
         return resolve_name(name)
-    except (ImportError, AttributeError):
+    except ImportError, AttributeError:
         return None

@@ -34,7 +34,7 @@ class _AllBrokers(Brokers):
     def _candidates(self) -> Sequence[Address]:
         return [*(self._named or super()._candidates()), *(() if self.connections else self.bootstrap_servers)]
 
-    def _handle_metadata(self, connection: BrokerConnection, response: "asyncio.Future[Any]") -> None:
+    def _handle_metadata(self, connection: BrokerConnection, response: asyncio.Future[Any]) -> None:
         if response.exception() is None:
             self._named = [(broker.host, broker.port) for broker in response.result().brokers]
         super()._handle_metadata(connection, response)

@@ -35,7 +35,7 @@ class LastingFault(Enum):
     def takes_a_leader_offline(self) -> bool:
         return self in (LastingFault.HUNG_LEADER_WITHOUT_RAY, LastingFault.DEAD_TARGET)
 
-    def is_survivable(self, shape: "Shape") -> bool:
+    def is_survivable(self, shape: Shape) -> bool:
         match self:
             case LastingFault.HUNG_GATEWAY | LastingFault.HUNG_LEADER | LastingFault.HUNG_CONTROLLER:
                 return True
@@ -49,7 +49,7 @@ class LastingFault(Enum):
                 return shape.gateways > 1
 
     @classmethod
-    def drawn(cls, shape: "Shape", rng: Random) -> "LastingFault":
+    def drawn(cls, shape: Shape, rng: Random) -> LastingFault:
         """Few clusters can lose a mount or their head, so those often do."""
         faults = [fault for fault in cls if fault.is_survivable(shape)]
         return rng.choices(faults, [4 if fault is cls.LOST_MOUNT or fault.needs_standby else 1 for fault in faults])[0]

@@ -30,7 +30,7 @@ class TopicDefaults:
     is_compacted: bool = False
 
     @classmethod
-    def drawn(cls, features: Features, rng: Random) -> "TopicDefaults":
+    def drawn(cls, features: Features, rng: Random) -> TopicDefaults:
         if Feature.TOPIC_DEFAULTS not in features:
             return cls()
         return cls(retention_s=rng.choice((None, math.inf, math.inf, 5, 5, 20)), is_compacted=rng.random() < 0.3)
@@ -69,7 +69,7 @@ class Configuration:
         return f"{shape.gateways} nodes; {zones}; WALs {' '.join(shape.wal_classes)}; {self.defaults.broker_configs}"
 
     @classmethod
-    def drawn(cls, features: Features, rng: Random, original: "Configuration | None" = None) -> "Configuration":
+    def drawn(cls, features: Features, rng: Random, original: Configuration | None = None) -> Configuration:
         """A branch or a backup keeps the WAL classes of its ``original``, which its topics use."""
         defaults = original.defaults if original and rng.random() < 0.3 else TopicDefaults.drawn(features, rng)
         wal_classes = original.shape.wal_classes if original else _wal_classes(features, rng)

@@ -5,7 +5,7 @@ import itertools
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from random import Random
-from typing import Any, TypeVar
+from typing import Any
 
 from raylog.backup.check import Report, check_bucket
 from raylog.lab.history.history import History
@@ -21,8 +21,6 @@ from tests.sim.combined.terminal import Recovery, Terminal
 from tests.sim.loop import SimLoop
 from tests.sim.network import SimNetwork
 from tests.sim.trace import Trace
-
-T = TypeVar("T")
 
 _ATTEMPTS = 4
 
@@ -77,7 +75,7 @@ class Environment:
     async def open(self, bucket: Place) -> BranchStore:
         return await open_store(bucket.url, **self.tools, limits=self.limits)
 
-    async def command(
+    async def command[T](
         self, run: Callable[..., Awaitable[T]], *buckets: Place, recover: Recovery | None = None, stalls: bool = False
     ) -> T:
         """Run a command in the terminal, on freshly opened buckets. If it asks for a retry, heal all faults first."""

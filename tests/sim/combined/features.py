@@ -65,7 +65,7 @@ class Features:
         return f"{' '.join(sorted(self.enabled))}; grace {self.grace_s} s; store clock {self.store_skew_s:+} s"
 
     @classmethod
-    def drawn(cls, rng: Random, required: frozenset[Feature]) -> "Features":
+    def drawn(cls, rng: Random, required: frozenset[Feature]) -> Features:
         """Draw a seed's features. If some are ``required``, the others are enabled less often."""
         share = 0.4 if required else 1.0
         first = [

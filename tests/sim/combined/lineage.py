@@ -14,7 +14,7 @@ from raylog.lab.history.history import Part
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class Transaction:
-    writes: list["Write"] = field(default_factory=list)
+    writes: list[Write] = field(default_factory=list)
     commit_sent_s: float = math.inf
     """Infinite if its producer never asked for the commit."""
 
@@ -71,7 +71,7 @@ class Fork:
     """The link's target has lost a WAL, so a group may move again, with any later offset of the diverged source."""
 
     @classmethod
-    def ongoing(cls) -> "Fork":
+    def ongoing(cls) -> Fork:
         """Return the fork of a standby or link that is still replicating, and eventually has every record."""
         return cls(acknowledged_before_s=math.inf, sent_before_s=math.inf, is_atomic=True, complete_s=math.inf)
 
@@ -85,7 +85,7 @@ class Topic:
     is_compacted: bool = False
     retention_s: float = math.inf
     is_dedicated: bool = False
-    origin: tuple["Topic", Fork] | None = None
+    origin: tuple[Topic, Fork] | None = None
     is_shared: bool = False
     """A branch or a restored topic reads its objects, so they may outlive it."""
     writes: list[Write] = field(default_factory=list)
@@ -99,7 +99,7 @@ class Topic:
     def parts(self) -> list[Part]:
         return [Part(self.name, index) for index in range(self.partitions)]
 
-    def forked(self, fork: Fork, name: str = "") -> "Topic":
+    def forked(self, fork: Fork, name: str = "") -> Topic:
         return Topic(
             name=name or self.name,
             partitions=self.partitions,
@@ -109,7 +109,7 @@ class Topic:
             origin=(self, fork),
         )
 
-    def recreated(self, partitions: int) -> "Topic":
+    def recreated(self, partitions: int) -> Topic:
         """Return a new topic of the same name. Only requests that are still in flight can reach it from this one."""
         unanswered = [write for write in self.writes if write not in self.acknowledged_s and not write.transaction]
         return Topic(

@@ -19,7 +19,7 @@ class Plan:
     is_scripted: bool
 
     @classmethod
-    def of(cls, seed: str) -> "Plan":
+    def of(cls, seed: str) -> Plan:
         """Draw the plan of ``combined/NUMBER`` or ``combined/SCRIPT/NUMBER``."""
         script = SCRIPTS[seed.split("/")[1]] if seed.count("/") > 1 else None
         features = Features.drawn(Random(f"{seed}/features"), script.features if script else frozenset())

@@ -57,7 +57,7 @@ class Moment:
 
 
 class Site:
-    def __init__(self, env: Environment, bucket: Place, parent: "Site | None" = None, bond: Bond | None = None) -> None:
+    def __init__(self, env: Environment, bucket: Place, parent: Site | None = None, bond: Bond | None = None) -> None:
         self.env = env
         self.name = env.new_name()
         self.bucket = bucket

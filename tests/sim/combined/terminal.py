@@ -5,13 +5,11 @@ import asyncio
 import itertools
 from collections.abc import Awaitable, Callable, Coroutine
 from random import Random
-from typing import Any, TypeVar
+from typing import Any
 
 from tests.sim.combined.places import Places
 from tests.sim.loop import Process, SimLoop
 from tests.sim.trace import Trace
-
-T = TypeVar("T")
 
 Recovery = Callable[[], Awaitable[None]]
 """What the operator does after an interruption, before repeating the command."""
@@ -29,7 +27,7 @@ class Terminal:
         self._chance = 0.6 if interrupts else 0.0
         self._numbers = itertools.count(1)
 
-    async def run(
+    async def run[T](
         self, command: Callable[[], Coroutine[Any, Any, T]], recover: Recovery | None = None, *, stalls: bool = False
     ) -> T:
         """Run ``command`` until one attempt is not interrupted, and return its result or raise its error.
@@ -52,7 +50,7 @@ class Terminal:
                 await recover()
         return await task
 
-    async def abandon(self, command: Callable[[], Coroutine[Any, Any, T]], writes_max: int) -> None:
+    async def abandon[T](self, command: Callable[[], Coroutine[Any, Any, T]], writes_max: int) -> None:
         """Interrupt ``command`` at one of its first writes, and do not repeat it. It may finish or fail before that."""
         process = Process(self._loop, f"command.{next(self._numbers)}", "clients")
         task = process.run(command())
@@ -63,14 +61,14 @@ class Terminal:
             await self._interrupt(process, task)
             self._trace.event("abandoned", process.name)
 
-    async def _reach_a_random_point(self, process: Process, task: asyncio.Task[T]) -> None:
+    async def _reach_a_random_point[T](self, process: Process, task: asyncio.Task[T]) -> None:
         """Wait for a random time, or for a random write: writes come in bursts, which a random time seldom hits."""
         if self._rng.random() < 0.4:
             await asyncio.wait((task,), timeout=10 ** self._rng.uniform(-2.0, 0.8))
             return
         await self._reach_write(process, task, int(2 ** self._rng.uniform(0.0, 4.5)))
 
-    async def _reach_write(self, process: Process, task: asyncio.Task[T], last_write: int) -> None:
+    async def _reach_write[T](self, process: Process, task: asyncio.Task[T], last_write: int) -> None:
         reached, writes = self._loop.create_future(), itertools.count(1)
 
         def count_write() -> None:
@@ -81,7 +79,7 @@ class Terminal:
         await asyncio.wait((task, reached), return_when=asyncio.FIRST_COMPLETED)
         del self._places.write_watchers[process]
 
-    async def _interrupt(self, process: Process, task: asyncio.Task[T]) -> None:
+    async def _interrupt[T](self, process: Process, task: asyncio.Task[T]) -> None:
         """Ctrl-C lets the command clean up, and ``kill -9`` does not. Requests in flight still take effect."""
         is_ctrl_c = self._rng.random() < 0.4
         self._trace.event("interrupted", f"{process.name} by {'Ctrl-C' if is_ctrl_c else 'kill -9'}")

@@ -145,7 +145,7 @@ class Brokers:
         del self._tasks[address]
         self._changed()
 
-    def _limited(self, connection: BrokerConnection, response: "asyncio.Future[Any]") -> "asyncio.Future[Any]":
+    def _limited(self, connection: BrokerConnection, response: asyncio.Future[Any]) -> asyncio.Future[Any]:
         if self.settings.request_s_max is not None:
             timer = self._loop.call_later(self.settings.request_s_max, connection.abort)
             response.add_done_callback(lambda _: timer.cancel())
@@ -204,7 +204,7 @@ class Brokers:
             self._backoff_s, self._is_due = min(2 * self._backoff_s, _BACKOFF_S_MAX), True
             self.query_if_due()
 
-    def _query(self, connection: BrokerConnection, topics: Iterable[str]) -> "asyncio.Future[Any]":
+    def _query(self, connection: BrokerConnection, topics: Iterable[str]) -> asyncio.Future[Any]:
         topic = partial(kafka.part_of, kafka.METADATA, "MetadataRequestTopic", topic_id=None)
         response = connection.send(
             kafka.METADATA,
@@ -215,7 +215,7 @@ class Brokers:
         )
         return self._limited(connection, response)
 
-    def _handle_metadata(self, connection: BrokerConnection, response: "asyncio.Future[Any]") -> None:
+    def _handle_metadata(self, connection: BrokerConnection, response: asyncio.Future[Any]) -> None:
         self._queries -= 1
         if response.exception() is None:
             before = dict(self.leaders)

@@ -74,7 +74,7 @@ class FollowingProducer(Producer):
         return True
 
     def _handle_response(
-        self, attempts: dict[Part, Attempt], timer: asyncio.TimerHandle, response: "asyncio.Future[Any]"
+        self, attempts: dict[Part, Attempt], timer: asyncio.TimerHandle, response: asyncio.Future[Any]
     ) -> None:
         if response.exception() is None:
             body, request = response.result(), next(iter(attempts.values())).request

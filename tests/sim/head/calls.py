@@ -24,7 +24,7 @@ _HOLD_S_MAX = 40.0
 class FollowingSeat(ControllerSeat):
     """A role calls the controller that its follower names. Operators call the one that is serving."""
 
-    def __init__(self, cluster: "HeadCluster", rng: Random) -> None:
+    def __init__(self, cluster: HeadCluster, rng: Random) -> None:
         super().__init__(cluster.loop, rng, cluster.trace, cluster.failures, is_checked=cluster.shape.is_checked)
         self._cluster = cluster
         self._followers: dict[Process, StandbyFollower] = {}

@@ -34,7 +34,7 @@ _BUGS = ("the standby's controller failed", "a background task failed", "a task 
 
 
 class _HeadKeeper(SimKeeper):
-    _cluster: "HeadCluster"
+    _cluster: HeadCluster
 
     def reaches_ray(self) -> bool:
         return self._cluster.reaches_ray(this_process().node)

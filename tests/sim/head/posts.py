@@ -30,7 +30,7 @@ _RESPONSE_S_MAX = 2.0
 class SimPosts:
     """Implements ``StandbyLauncher`` for one deployment."""
 
-    def __init__(self, cluster: "HeadCluster", roles: Roles) -> None:
+    def __init__(self, cluster: HeadCluster, roles: Roles) -> None:
         self.cluster = cluster
         self.roles = roles
         self.processes: dict[Post, Process] = {}
@@ -191,7 +191,7 @@ class _Reserves:
 class _Survey:
     """Implements ``Survey``."""
 
-    def __init__(self, cluster: "HeadCluster", nodes: Sequence[Node]) -> None:
+    def __init__(self, cluster: HeadCluster, nodes: Sequence[Node]) -> None:
         self._cluster = cluster
         self.nodes = nodes
         self.is_leader_serving = cluster.keeper.is_leader_serving

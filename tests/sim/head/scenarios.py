@@ -46,7 +46,7 @@ _OUTAGE_S = 24.0
 class Story(AvailabilityPhase):
     """Runs a script of faults, which says how long records may wait for each."""
 
-    def __init__(self, run: Run, script: Callable[["Story"], Awaitable[None]]) -> None:
+    def __init__(self, run: Run, script: Callable[[Story], Awaitable[None]]) -> None:
         super().__init__(run.cluster, run.world, run.client, Random(f"{run.seed}/story"))
         self.cluster: HeadCluster = run.cluster
         self.rng = self._rng

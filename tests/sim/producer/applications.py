@@ -37,7 +37,7 @@ class Producers(Listener):
         self._batches: dict[Copy, Batch] = {}
         self._numbers = count()
 
-    def applications(self) -> list["Application"]:
+    def applications(self) -> list[Application]:
         """Return the usual workload: four applications, with and without idempotence."""
         if self._cluster.shape.has_streaming_producers:
             return [
@@ -47,7 +47,7 @@ class Producers(Listener):
         idempotent = 0 if self._cluster.shape.has_crowd else 2
         return [self.application(f"p{index}", is_idempotent=index < idempotent) for index in range(4)]
 
-    def chorus(self) -> list["Application"]:
+    def chorus(self) -> list[Application]:
         """Return applications that send at the same moments, so that their batches share tables."""
         idempotent = 0 if self._cluster.shape.has_crowd else 2
         return [
@@ -57,7 +57,7 @@ class Producers(Listener):
             for index in range(6)
         ]
 
-    def application(self, name: str, *, is_idempotent: bool, pause_s: float | None = None) -> "Application":
+    def application(self, name: str, *, is_idempotent: bool, pause_s: float | None = None) -> Application:
         client = self._make_client(name)
         pause_s = pause_s or client.rng.choice((0.3, 0.8, 1.6))
         return Application(self, client, is_idempotent=is_idempotent, pause_s=pause_s)

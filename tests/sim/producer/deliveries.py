@@ -49,7 +49,7 @@ class Delivery:
     number: int
     """Counts the producer's batches."""
     values: tuple[str, ...]
-    copies: list["Copy"] = field(default_factory=list)
+    copies: list[Copy] = field(default_factory=list)
     retries: int = 0
     is_in_flight: bool = False
     is_backing_off: bool = False
@@ -64,7 +64,7 @@ class Copy:
     records: bytes
     identity: Identity | None
     sequence: int
-    attempts: list["Attempt"] = field(default_factory=list)
+    attempts: list[Attempt] = field(default_factory=list)
     offset: int | None = None
     """The base offset, from the acknowledgement or from a consumer."""
 

@@ -277,7 +277,7 @@ class Producer:
     # Responses
 
     def _handle_response(
-        self, attempts: dict[Part, Attempt], timer: asyncio.TimerHandle, response: "asyncio.Future[Any]"
+        self, attempts: dict[Part, Attempt], timer: asyncio.TimerHandle, response: asyncio.Future[Any]
     ) -> None:
         timer.cancel()
         results: list[tuple[Part, Any]] = [(part, None) for part in attempts]

@@ -143,7 +143,7 @@ class Settings:
         return f"{self.profile.name} {kind} timeout={self.timeout_s}"
 
     @classmethod
-    def drawn(cls, rng: Random, *, is_idempotent: bool) -> "Settings":
+    def drawn(cls, rng: Random, *, is_idempotent: bool) -> Settings:
         return cls(
             profile=rng.choice(PROFILES),
             is_idempotent=is_idempotent,

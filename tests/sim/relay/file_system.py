@@ -64,7 +64,7 @@ class SimFileSystem:
         self._until_s: dict[tuple[FileFault, str | None], float] = {}
         self._stale: dict[str, bytes] = {}
 
-    def mount(self, process: Process) -> "SimRelayFiles":
+    def mount(self, process: Process) -> SimRelayFiles:
         return SimRelayFiles(self, process)
 
     def inject(self, fault: FileFault, seconds: float, node: str | None = None) -> None:

@@ -28,7 +28,7 @@ class Result(NamedTuple):
     log_start_offset: int = -1
 
     @classmethod
-    def of(cls, response: Any) -> "Result":
+    def of(cls, response: Any) -> Result:
         if error := response.error_code:
             return cls(UNAVAILABLE if error in NOT_NOW - {ErrorCode.unknown_topic_or_partition} else error)
         return cls(error, response.high_watermark, response.last_stable_offset, response.log_start_offset)

@@ -44,7 +44,7 @@ class Ref:
         elif outcome is not None:
             self._answer.set_result(outcome)
 
-    def future(self) -> "Future[Outcome]":
+    def future(self) -> Future[Outcome]:
         return self._answer
 
 

@@ -10,7 +10,7 @@ from raylog.model.errors import InvalidError
 
 
 def test_items_come_in_order_and_then_the_error() -> None:
-    async def work() -> AsyncGenerator[int, None]:
+    async def work() -> AsyncGenerator[int]:
         for number in range(100):
             yield number
         raise InvalidError("That was all.")
@@ -24,7 +24,7 @@ def test_items_come_in_order_and_then_the_error() -> None:
 def test_work_ends_when_nobody_wants_more_of_it() -> None:
     begun, ended = [], threading.Event()
 
-    async def work() -> AsyncGenerator[int, None]:
+    async def work() -> AsyncGenerator[int]:
         try:
             for number in range(1_000_000):
                 begun.append(number)

@@ -28,7 +28,7 @@ class Consumer:
     """A minimal client: it joins, syncs, then sends heartbeats and commits, advancing its offsets by one each time."""
 
     name: str
-    world: "World"
+    world: World
     instance_id: str | None = None
     member_id: str = ""
     generation: int = -1

@@ -108,7 +108,7 @@ class Writer:
             limits=self.limits.log,
         )
 
-    async def open(self) -> "Writer":
+    async def open(self) -> Writer:
         self.log = self._new_log()
         async for _ in self.log.open(await latest_checkpoint(self.store, leader_prefix(self.leader_id))):
             pass

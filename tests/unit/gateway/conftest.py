@@ -305,7 +305,7 @@ class World:
         self.gateway: Gateway = None  # type: ignore[assignment]
         self.leaders: dict[int, ScriptedLeader] = {}
 
-    async def start(self) -> "World":
+    async def start(self) -> World:
         self.gateway = Gateway(
             store=self.store,
             controller=self.controller,  # type: ignore[arg-type]

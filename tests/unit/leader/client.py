@@ -28,7 +28,7 @@ class Client:
         self._task = asyncio.create_task(self._read())
 
     @classmethod
-    async def connect(cls, endpoint: LeaderEndpoint, *, tcp: bool = False) -> "Client":
+    async def connect(cls, endpoint: LeaderEndpoint, *, tcp: bool = False) -> Client:
         if tcp:
             reader, writer = await asyncio.open_connection(endpoint.host, endpoint.port)
             await prove(reader, writer, SECRET)
@@ -84,7 +84,7 @@ class Client:
                 if correlation_id != plain_id:
                     self._planned.append(entity)
                 answer.set_result(entity)
-        except (asyncio.IncompleteReadError, ConnectionError):
+        except asyncio.IncompleteReadError, ConnectionError:
             for _, _, answer in self._asked.values():
                 answer.cancel()
 

@@ -35,7 +35,7 @@ class Cluster:
     run_dir: Path
     store: GatedStore
     controller: FakeController
-    peers: "FakePeers" = field(default_factory=FakePeers)
+    peers: FakePeers = field(default_factory=FakePeers)
     limits: Limits = field(default_factory=lambda: Limits(leader=LeaderLimits(sequence_grace_s=0.0)))
     open_source: OpenSource | None = None
     compactor: Compactor | None = None

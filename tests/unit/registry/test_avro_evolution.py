@@ -233,7 +233,7 @@ def verdict(seed):
         stored = [json.loads(canonical(resolved(each))) for each in (reader, writer)]
         check_new(resolved(reader)), check_new(resolved(writer))
         values = [generator.value(writer, definitions(writer)) for _ in range(8)]
-    except (InvalidError, RecursionError):  # a record that always contains itself has no values
+    except InvalidError, RecursionError:  # a record that always contains itself has no values
         return "invalid"
     if incompatibilities(resolved(reader), resolved(writer)):
         return "incompatible"

@@ -145,7 +145,7 @@ def test_tasks_that_crash_and_disagree_on_columns_write_each_value_once(catalog,
     while is_behind:
         try:
             is_behind = write(MortalCatalog(catalog, rng), topic, tasks)
-        except (Killed, RetryError):
+        except Killed, RetryError:
             continue
     assert offsets_in(catalog, "orders") == [(one, at) for one in range(2) for at in range(20) if at % 7]
     assert offsets_in(catalog, "orders_rejected") == [(one, at) for one in range(2) for at in (0, 7, 14)]

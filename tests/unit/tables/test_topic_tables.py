@@ -77,7 +77,7 @@ def test_each_record_is_written_once_despite_crashes_and_concurrent_writers(cata
         writer = rng.choice(writers)
         try:
             next(writer)
-        except (Killed, RetryError, StopIteration):
+        except Killed, RetryError, StopIteration:
             writers.remove(writer)
     assert sorted(offsets_in(catalog, "orders") + offsets_in(catalog, "orders_rejected")) == everything
 

@@ -44,7 +44,7 @@ class Order(pydantic.BaseModel, extra="forbid"):
     places: list[Place] = []
     price: Decimal | None = None
     rest: dict[str, Any] = {}
-    parent: "Order | None" = None
+    parent: Order | None = None
 
 
 def test_what_pydantic_writes_fits_its_own_schema() -> None:

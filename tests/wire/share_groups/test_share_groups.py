@@ -334,7 +334,7 @@ class Reader(threading.Thread):
                         break
                     records = self._note(answer)
                 member.fetch_answer(*accepted(records), epoch=-1)
-            except (OSError, InvalidError):
+            except OSError, InvalidError:
                 continue
             finally:
                 member.connection.close()
@@ -349,7 +349,7 @@ class Reader(threading.Thread):
         self.seen.update((at, offset) for at, offset, _, _ in records)
         return records
 
-    def stop(self) -> "Reader":
+    def stop(self) -> Reader:
         self.stopped.set()
         self.join(30)
         return self

@@ -13,7 +13,7 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Coroutine, Iterable, Sequence
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from kio.schema.errors import ErrorCode
 
@@ -48,7 +48,6 @@ from raylog.source.cluster import SourceCluster
 from raylog.source.records import Fetches, Place, Wanted, ends_of, write
 from raylog.source.transactions import SourceTransactions
 
-_T = TypeVar("_T")
 _log = role_logger("leader")
 
 _PRODUCERS: Final = 8
@@ -100,9 +99,9 @@ class SourceMarkers:
         return await self._transactions.next_producer(name, _TRANSACTION_MS)
 
 
-async def _all(calls: Iterable[Coroutine[Any, Any, _T]]) -> list[_T]:
+async def _all[T](calls: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
     """Run the calls concurrently until all have finished, then return their results or raise the first error."""
-    results: list[_T] = []
+    results: list[T] = []
     for each in await asyncio.gather(*calls, return_exceptions=True):
         if isinstance(each, BaseException):
             raise each
@@ -203,7 +202,7 @@ class SyncedPartition:
             return False
         try:
             is_alike = await self._query_end_offset() == end_offset
-        except (RetryError, InvalidError):
+        except RetryError, InvalidError:
             return False
         self._is_source_end_known = is_alike  # the next replication round diagnoses a mismatch
         return is_alike

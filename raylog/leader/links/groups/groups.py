@@ -12,7 +12,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Collection, Container, Iterable, Iterator
 from contextlib import nullcontext
 from dataclasses import replace
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from kio.schema.errors import ErrorCode
 
@@ -59,8 +59,6 @@ from raylog.protocol.kafka.offsets import (
 from raylog.protocol.layouts import is_writable
 from raylog.protocol.values import i16, i32, producer_id
 from raylog.source.records import Place
-
-P = TypeVar("P", OwnedPartitions, AssignedPartitions)
 
 
 class SourceConsumers:
@@ -133,11 +131,13 @@ class SourceConsumers:
         return names
 
 
-def _ids(topics: tuple[P, ...]) -> set[TopicId]:
+def _ids[P: (OwnedPartitions, AssignedPartitions)](topics: tuple[P, ...]) -> set[TopicId]:
     return {TopicId(topic.topic_id) for topic in topics if topic.topic_id is not None}
 
 
-def _translated(topics: tuple[P, ...], id_of: Callable[[TopicId], TopicId | None]) -> tuple[P, ...]:
+def _translated[P: (OwnedPartitions, AssignedPartitions)](
+    topics: tuple[P, ...], id_of: Callable[[TopicId], TopicId | None]
+) -> tuple[P, ...]:
     """Translate the topic ids in a group member's assignment between this cluster and a source cluster. ``id_of`` maps
     each id. A topic is omitted if ``id_of`` returns None for it."""
     known = [(topic, id_of(TopicId(topic.topic_id))) for topic in topics if topic.topic_id is not None]
@@ -391,7 +391,7 @@ class LinkedGroups:
         for link in sorted(set(living.values())):
             try:
                 there = await self.source.groups(link)
-            except (RetryError, StaleRouteError):
+            except RetryError, StaleRouteError:
                 there = []
             found |= {group.group_id: group for group in there if living.get(group.group_id) == link}
         groups = [found.get(name) or unknown_group(name) for name in living]

@@ -190,7 +190,7 @@ class GroupHomes:
                     seen = await state_of(partial(self._coordinators.ask, link), group_id)
             except HiddenGroupError:
                 continue  # otherwise no new group could start here, even one unrelated to the link
-            except (RetryError, TimeoutError):
+            except RetryError, TimeoutError:
                 if decides:
                     raise
             else:

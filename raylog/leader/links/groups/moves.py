@@ -181,7 +181,7 @@ class MoveBack(Move):
     committed offsets for that link's topics are copied there."""
 
     is_failback = True
-    _recorded: "asyncio.Future[object] | None" = None
+    _recorded: asyncio.Future[object] | None = None
 
     async def settle(self, seen: GroupState | None) -> None:
         assert seen is not None

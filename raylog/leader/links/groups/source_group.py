@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from enum import Enum
-from typing import Any, TypeVar
+from typing import Any
 
 from kio.schema.errors import ErrorCode
 from kio.static.protocol import Payload
@@ -41,8 +41,6 @@ from raylog.protocol.kafka.groups import (
 )
 from raylog.protocol.kafka.offsets import OffsetCommitRequest, TxnOffsetCommitRequest
 from raylog.protocol.values import to_ms
-
-M = TypeVar("M", DescribedGroupMember, DescribedConsumer)
 
 
 class Phase(Enum):
@@ -210,7 +208,7 @@ class SourceGroup:
                 member = Connected(NO_GENERATION, each.group_instance_id, host=each.client_host)
             self.connected[each.member_id] = member
 
-    def with_client_hosts(self, members: Iterable[M]) -> tuple[M, ...]:
+    def with_client_hosts[M: (DescribedGroupMember, DescribedConsumer)](self, members: Iterable[M]) -> tuple[M, ...]:
         """Return the group's ``members`` with their real addresses in ``client_host``.
 
         If a member connects through this cluster, the source cluster sees only this cluster's address. Other members

@@ -128,7 +128,7 @@ class AzureBucket(CloudBucket):
 
         return AzureCredentials(self.url)
 
-    def connect(self, login: CredentialProvider) -> "AzureStore":
+    def connect(self, login: CredentialProvider) -> AzureStore:
         from obstore.store import AzureStore
 
         return AzureStore(

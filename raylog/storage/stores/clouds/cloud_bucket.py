@@ -128,7 +128,7 @@ class CloudBucket(ABC):
         authenticate."""
 
     @abstractmethod
-    def connect(self, login: CredentialProvider) -> "GCSStore | AzureStore":
+    def connect(self, login: CredentialProvider) -> GCSStore | AzureStore:
         """Create the client without sending a request. Raises ValueError or obstore's errors for invalid settings."""
 
     @property

@@ -12,7 +12,7 @@ import re
 from collections.abc import AsyncIterator, Awaitable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 import obstore
 from obstore.exceptions import BaseError, UnauthenticatedError
@@ -74,7 +74,7 @@ class ErrorResponse:
     reason: str = ""
 
     @classmethod
-    def of(cls, error: Exception) -> "ErrorResponse":
+    def of(cls, error: Exception) -> ErrorResponse:
         text = str(error).partition(_DEBUGGING)[0]
         if _PAST_END in text:
             return cls(status=RANGE_NOT_SATISFIABLE)
@@ -122,8 +122,6 @@ def as_own_error(error: Exception, bucket: CloudBucket, key: str) -> RaylogError
     return RetryError(f"The store {bucket.url} cannot be reached: {response.reason}.")
 
 
-T = TypeVar("T")
-
 _PAGE_KEYS = 1000
 _PAGE_S_MAX = 30
 _DELETE_KEYS_MAX = 256
@@ -132,7 +130,7 @@ _DELETE_CONCURRENCY = 64
 
 
 class CloudStore(WithoutFiles):
-    def __init__(self, bucket: CloudBucket, client: "GCSStore | AzureStore", login: CredentialProvider) -> None:
+    def __init__(self, bucket: CloudBucket, client: GCSStore | AzureStore, login: CredentialProvider) -> None:
         self.url = bucket.url_with_options
         self.can_list_after = bucket.can_list_after
         self._bucket = bucket
@@ -141,7 +139,7 @@ class CloudStore(WithoutFiles):
         self._root = bucket.root
 
     @classmethod
-    def open(cls, bucket: CloudBucket) -> "CloudStore":
+    def open(cls, bucket: CloudBucket) -> CloudStore:
         """Create the client without sending a request. Raises InvalidError for invalid settings."""
         if bucket.endpoint and not bucket.endpoint.startswith(("https://", "http://")):
             raise InvalidError(f"The endpoint {bucket.endpoint} of {bucket.url} is not a URL: write https://HOST.")
@@ -212,7 +210,7 @@ class CloudStore(WithoutFiles):
         modified_ms = int(found["last_modified"].timestamp() * 1000)
         return ObjectMeta(key=found["path"][len(self._root) :], size=found["size"], modified_ms=modified_ms)
 
-    async def _call(self, key: str, call: Awaitable[T]) -> T:
+    async def _call[T](self, key: str, call: Awaitable[T]) -> T:
         try:
             return await call
         except CLIENT_ERRORS as error:

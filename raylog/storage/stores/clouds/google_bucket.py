@@ -111,7 +111,7 @@ class GoogleBucket(CloudBucket):
     def login(self) -> CredentialProvider:
         return GoogleCredentials(self.url) if self.has_tls else StaticCredentials(token="none")
 
-    def connect(self, login: CredentialProvider) -> "GCSStore":
+    def connect(self, login: CredentialProvider) -> GCSStore:
         from obstore.store import GCSStore
 
         return GCSStore(

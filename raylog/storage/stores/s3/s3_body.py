@@ -72,7 +72,7 @@ class BuffersPayload(payload.Payload):
             for start in range(0, len(view), _WRITE_BYTES_MAX):
                 await writer.write(view[start : start + _WRITE_BYTES_MAX])
 
-    def __deepcopy__(self, memo: dict[int, Any]) -> "BuffersPayload":
+    def __deepcopy__(self, memo: dict[int, Any]) -> BuffersPayload:
         """Return this object itself, so that the body is not copied when botocore deep-copies a request's
         parameters."""
         return self

@@ -46,7 +46,7 @@ class Route:
             raise SSLError(endpoint_url=str(url), error=error) from error
         except ClientHttpProxyError as error:  # its message has the proxy's password
             raise ProxyConnectionError(proxy_url=mask_proxy_url(self.proxy), error=error) from error
-        except (ClientError, OSError):
+        except ClientError, OSError:
             raise
         except Exception as error:  # such as the event loop's error for a transport that has just closed
             raise HTTPClientError(error=error) from error

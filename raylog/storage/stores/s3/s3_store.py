@@ -20,7 +20,7 @@ from base64 import b64encode
 from collections.abc import AsyncIterator, Awaitable, Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import aioboto3
 from aiobotocore.config import AioConfig
@@ -90,8 +90,6 @@ def _code(error: Exception) -> str | None:
     return error.response.get("Error", {}).get("Code") if isinstance(error, ClientError) else None
 
 
-T = TypeVar("T")
-
 _DELETE_KEYS_MAX = 1000
 _JOINED_BYTES_MAX = 256 * 1024
 _CONNECT_S_MAX = 5
@@ -118,7 +116,7 @@ class S3Store(WithoutFiles):
         self._objects = S3Objects(client, location.bucket, credentials)
 
     @classmethod
-    async def open(cls, location: S3Location, limits: StoreLimits) -> "S3Store":
+    async def open(cls, location: S3Location, limits: StoreLimits) -> S3Store:
         """Create the client without sending a request. Raises InvalidError for invalid settings."""
         exits = AsyncExitStack()
         try:
@@ -227,7 +225,7 @@ class S3Store(WithoutFiles):
     def _where(self, key: str) -> dict[str, str]:
         return {"Bucket": self._location.bucket, "Key": self._path(key)}
 
-    async def _call(self, key: str, call: Awaitable[T]) -> T:
+    async def _call[T](self, key: str, call: Awaitable[T]) -> T:
         try:
             return await call
         except TRANSPORT_ERRORS as error:

@@ -27,7 +27,7 @@ class Consumer:
     """It speaks the consumer protocol. ``owned`` are the partitions that it reads."""
 
     name: str
-    world: "World"
+    world: World
     instance_id: str | None = None
     member_id: str = ""
     epoch: int = 0

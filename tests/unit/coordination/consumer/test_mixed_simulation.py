@@ -19,12 +19,12 @@ SEEDS = 10
 SIZE_MAX = 6
 ORDERS = topic_id("orders")
 
-Script = Generator[tuple[Any, dict[str, Any]] | Event, Any, None]
+Script = Generator[tuple[Any, dict[str, Any]] | Event, Any]
 """A consumer's behaviour: it yields requests and receives their responses, or None if a response was lost."""
 
 
 class Consumer:
-    def __init__(self, name: str, script: Callable[["Consumer"], Script], instance_id: str | None = None) -> None:
+    def __init__(self, name: str, script: Callable[[Consumer], Script], instance_id: str | None = None) -> None:
         self.name = name
         self.instance_id = instance_id
         self.member_id = name

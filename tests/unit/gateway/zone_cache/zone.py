@@ -79,7 +79,7 @@ class CountingBucket:
 class Member:
     """One gateway's part in the zone."""
 
-    def __init__(self, zone: "Zone", node: str, secret: ClusterSecret, metadata_version: int) -> None:
+    def __init__(self, zone: Zone, node: str, secret: ClusterSecret, metadata_version: int) -> None:
         self.process = Process(zone.loop, node, node)
         self.process.on_death.append(lambda: zone.network.drop(self.process))
         self.registry = CollectorRegistry()

@@ -20,7 +20,7 @@ class Clock(HeldClock):
 
 
 @pytest.fixture
-async def world() -> AsyncIterator[tuple[Clock, "Timers[str]", list[str]]]:
+async def world() -> AsyncIterator[tuple[Clock, Timers[str], list[str]]]:
     clock, fired = Clock(), list[str]()
     timers = Timers[str](clock, fired.append)
     running = asyncio.create_task(timers.run())

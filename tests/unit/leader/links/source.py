@@ -104,7 +104,7 @@ class Source:
         """The largest number of Produce requests that were in flight on one connection."""
         self.changed = asyncio.Condition()
 
-    def open(self, link: Link) -> "SourceClient":
+    def open(self, link: Link) -> SourceClient:
         client = SourceClient(self, link)
         self.clients.append(client)
         return client
@@ -141,13 +141,13 @@ class SourceClient:
     async def leader_of(self, topic: str, partition: int) -> int:
         return (await self.leaders())[topic, partition]
 
-    async def open(self, broker: int) -> "ProduceConnection":
+    async def open(self, broker: int) -> ProduceConnection:
         assert broker == 7
         self._check()
         return ProduceConnection(self._source)
 
     @asynccontextmanager
-    async def alone(self, broker: int) -> AsyncIterator["ProduceConnection"]:
+    async def alone(self, broker: int) -> AsyncIterator[ProduceConnection]:
         yield await self.open(broker)
 
     def forget_leaders(self) -> None:
@@ -183,7 +183,7 @@ class SourceClient:
             answer, _ = self._fetch(request, session)
         return answer
 
-    def _session(self, broker: int, request: Any) -> "Session":
+    def _session(self, broker: int, request: Any) -> Session:
         if request.session_epoch == 0:
             self.sessions.pop((broker, request.session_id), None)
             session = Session(broker, id=self._source.requests if self._source.has_sessions else 0)
@@ -205,7 +205,7 @@ class SourceClient:
         if self._source.is_away:
             raise RetryError("The source is away.")
 
-    def _fetch(self, request: Any, session: "Session") -> tuple[Any, bool]:
+    def _fetch(self, request: Any, session: Session) -> tuple[Any, bool]:
         has_news, left_bytes = False, request.max_bytes
         topics = []
         for (topic, _), part in session.wanted.items():

@@ -164,7 +164,7 @@ class Cluster:
         is_commit = await source.end(asked.transactional_id, asked.producer, is_commit=asked.is_commit)
         self.driver.handle(SourceDecided(asked.transactional_id, is_commit))
 
-    def crash(self) -> "Cluster":
+    def crash(self) -> Cluster:
         self.kafka.fails.clear()
         return Cluster(self.driver.crash(), self.kafka)
 

@@ -8,7 +8,6 @@ that was not appended; nothing comes back from behind a gap.
 import asyncio
 import errno
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TypeVar
 from uuid import UUID
 
 import pytest
@@ -26,7 +25,6 @@ from raylog.storage.wals.wal_format import FENCE_BYTES
 
 pytestmark = pytest.mark.long
 
-_T = TypeVar("_T")
 SECTOR_BYTES = 512
 SEGMENT_BYTES = 16 << 10
 PARTITION = TopicPartition(TopicId(UUID(int=1)), 0)
@@ -95,13 +93,13 @@ class CrashDisk:
     def names(self) -> list[str]:
         return sorted(self.files)
 
-    def create(self, name: str, size_bytes: int) -> "CrashSegment":
+    def create(self, name: str, size_bytes: int) -> CrashSegment:
         self.step()
         assert name not in self.files
         self.files[name] = DiskFile(size_bytes)
         return CrashSegment(self, name)
 
-    def open(self, name: str) -> "CrashSegment":
+    def open(self, name: str) -> CrashSegment:
         self.files[name].sync()
         return CrashSegment(self, name)
 
@@ -155,8 +153,8 @@ class CrashSegment:
 class InPlace:
     """An Offload without threads, so that each run takes the same steps."""
 
-    def __call__(self, work: Callable[[], _T], /) -> Awaitable[_T]:
-        done: asyncio.Future[_T] = asyncio.get_running_loop().create_future()
+    def __call__[T](self, work: Callable[[], T], /) -> Awaitable[T]:
+        done: asyncio.Future[T] = asyncio.get_running_loop().create_future()
         try:
             done.set_result(work())
         except OSError as error:
