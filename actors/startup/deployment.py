@@ -199,7 +199,7 @@ def ask_controller(controller: Any, method: str, *args: object, **kwargs: object
     return outcome.unwrap()
 
 
-def first_line(error: Exception) -> str:
+def first_line(error: BaseException) -> str:
     """Return the first line of an error's message without its full stop, for embedding in another message."""
     return (str(error).strip().splitlines() or [type(error).__name__])[0].rstrip(".")
 
