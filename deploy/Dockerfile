@@ -3,7 +3,7 @@
 #
 # The base image is python:slim, because Raylog needs only Ray's wheel. rayproject/ray is several times larger and has
 # its own package versions. constraints.txt pins every package to the tested version.
-FROM python:3.11-slim-bookworm AS build
+FROM python:3.14-slim AS build
 
 # The C compiler builds the compiled modules. Its version is not pinned, because the archive drops old versions.
 # hadolint ignore=DL3008
@@ -18,11 +18,11 @@ COPY actors actors
 COPY gateway gateway
 COPY controller controller
 RUN python -m venv /opt/raylog \
-    && HATCH_BUILD_HOOKS_ENABLE=1 RAYLOG_COMPILED=required \
+    && RAYLOG_COMPILED=required \
     /opt/raylog/bin/python -m pip install --no-cache-dir --constraint constraints.txt '.[azure,cluster,gcp,registry,tables]' \
     && /opt/raylog/bin/python -m pip uninstall --yes pip
 
-FROM python:3.11-slim-bookworm
+FROM python:3.14-slim
 
 # KubeRay's health probes use wget. Its version is not pinned, because Debian's archive drops old versions.
 # hadolint ignore=DL3008

@@ -43,6 +43,12 @@ def session_in_redis(address: str, password: str) -> bytes | None:
     return session
 
 
+def clear_redis(address: str, password: str, namespace: str) -> bool:
+    """Delete a storage namespace from Redis, and return whether that succeeded."""
+    host, port, uses_tls = private("ray._private.services:get_address")(address)
+    return bool(private("ray._private.gcs_utils:cleanup_redis_storage")(host, int(port), password, uses_tls, namespace))
+
+
 def has_autoscaler_v2() -> bool:
     return bool(private("ray.autoscaler.v2.utils:is_autoscaler_v2")())
 

@@ -240,8 +240,8 @@ groups:
         annotations:
           summary: "{{ $value | humanize1024 }}B/s cross zones over sockets instead of the relay"
           description: >-
-            This traffic is billed. Run 'raylog doctor --probe' to find the cause, such as a missing mount, a slow file
-            server or an unfinished upgrade.
+            This traffic is billed. Run 'raylog doctor --probe' to find the cause, such as a missing mount or a slow
+            file server.
 
       - alert: RaylogGroupLagging
         expr: max by (job, namespace, group, topic) (raylog_group_lag_seconds) > 600

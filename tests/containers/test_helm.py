@@ -3,6 +3,7 @@
 import inspect
 import json
 import subprocess
+import sys
 import tomllib
 from ipaddress import ip_network
 from pathlib import Path
@@ -13,7 +14,8 @@ import pytest
 import trustme
 
 from deploy.helm.raylog.files import reconciler
-from deploy.helm.raylog.files.reconciler import EVICTABLE, REVISION, budget_patch, groups_of
+from deploy.helm.raylog.files.reconciler import EVICTABLE, REVISION, VERSION, budget_patch, groups_of, redis_namespace
+from raylog import __version__
 from raylog.cli.cluster_options import cluster_config, with_admin
 from raylog.model.config import ClusterConfig
 from raylog.model.settings.listener_settings import listeners_of
@@ -26,6 +28,7 @@ _CHART = DEPLOY / "helm" / "raylog"
 _EXAMPLES = DEPLOY / "helm" / "examples"
 _EVERYTHING = f"--values={Path(__file__).with_name('everything.yaml')}"
 _RECONCILER = {"app.kubernetes.io/component": "reconciler"}
+_REDIS_NAMESPACE = ("CLUSTER_UID", "RAY_external_storage_namespace")
 _OVERLAYS = {
     "base": ("eks",),
     "ebs": ("eks", "ebs"),
@@ -78,6 +81,8 @@ def render(*values: str) -> list[Document]:
     budget["spec"]["minAvailable"] -= 1
     for group in groups(documents):
         del group["template"]["metadata"]["annotations"]
+    head = cluster["spec"]["headGroupSpec"]["template"]["spec"]["containers"][0]
+    head["env"] = [each for each in head["env"] if each["name"] not in _REDIS_NAMESPACE]
     return documents
 
 
@@ -236,7 +241,7 @@ def test_every_pod_has_the_secrets_and_placement() -> None:
         ("config.leaders=2", {"headgroup"}),
         ("redis.address=other:6379", {"headgroup"}),
         ("redis.secretName=other", {"headgroup"}),
-        ("image.rayVersion=2.61.0", {"headgroup", "a", "b", "c"}),
+        ("image.rayVersion=2.61.1", {"headgroup", "a", "b", "c"}),
         ("head.podAnnotations.team=data", {"headgroup"}),
         ("brokers.podAnnotations.team=data", {"a", "b", "c"}),
         ("head.podAnnotations=null,brokers.podAnnotations=null", set()),  # as with --reuse-values from an older chart
@@ -250,12 +255,59 @@ def test_a_change_replaces_only_the_pods_that_it_concerns(setting: str, replaced
     assert {name for name, _ in after - before} == replaced
 
 
+@pytest.mark.parametrize(
+    ("setting", "is_new"),
+    [("image.rayVersion=2.61.1", True), ("image.tag=rebuilt", False), ("config.leaders=2", False)],
+)
+def test_the_pods_version_is_that_of_the_chart_and_of_ray(setting: str, is_new: bool) -> None:
+    (before,), (after,) = (
+        {group["template"]["metadata"]["annotations"][VERSION] for group in groups(documents)}
+        for documents in (render_all("eks", "ebs"), render_all("eks", "ebs", f"--set={setting}"))
+    )
+    assert (before.startswith(f"{__version__}-"), before != after) == (True, is_new)
+
+
+def test_the_reconciler_knows_the_heads_namespace_in_redis() -> None:
+    (cluster,) = of_kind(render_all("eks"), "RayCluster")
+    pod = cluster["spec"]["headGroupSpec"]["template"]
+    uid, namespace = (environment(pod["spec"]["containers"][0])[name] for name in _REDIS_NAMESPACE)
+    pod["metadata"]["annotations"][uid["fieldRef"]["fieldPath"].split("'")[1]] = "uid"
+    pod["metadata"] |= {"name": "head", "labels": {"ray.io/node-type": "head", "ray.io/group": "headgroup"}}
+    (head,) = groups_of(cluster, [pod], {})[-1].pods
+    assert redis_namespace(head) == namespace.replace("$(CLUSTER_UID)", "uid")
+
+
+def test_the_first_hook_rejects_an_image_of_another_version() -> None:
+    jobs = of_kind(render_all("eks"), "Job")
+    first = min(jobs, key=lambda job: int(job["metadata"]["annotations"].get("helm.sh/hook-weight", 0)))
+    assert first["metadata"]["annotations"]["helm.sh/hook"] == "pre-install,pre-upgrade,pre-rollback"
+    (container,) = first["spec"]["template"]["spec"]["containers"]
+    command = [sys.executable, *container["command"][1:]]
+    subprocess.run([*command, *container["args"]], check=True)
+    done = subprocess.run([*command, "9.9.9"], capture_output=True, text=True, check=False)
+    assert (done.returncode, f"has Raylog {__version__}, but this chart is for 9.9.9" in done.stderr) == (1, True)
+
+
+@pytest.mark.parametrize(("kind", "name"), [("Deployment", "raylog-reconciler"), ("Job", "raylog-delete")])
+def test_the_pods_that_stop_raylog_can_reach_the_head_and_have_its_token(kind: str, name: str) -> None:
+    objects = by_name(render_all("eks"))
+    pod, (rule,) = objects[kind, name]["spec"]["template"], objects["NetworkPolicy", "raylog-stop"]["spec"]["ingress"]
+    assert {"podSelector": {"matchLabels": pod["metadata"]["labels"]}} in rule["from"]
+    assert secret_files(pod["spec"])[reconciler.RAY_TOKEN.parent] == "raylog"
+
+
+def secret_files(pod: Document) -> dict[Path, str]:
+    """Return the name of the Secret in each of the container's folders."""
+    secrets = {volume["name"]: volume["secret"]["secretName"] for volume in pod["volumes"]}
+    return {Path(mount["mountPath"]): secrets[mount["name"]] for mount in pod["containers"][0]["volumeMounts"]}
+
+
 def test_pods_get_their_annotations() -> None:
     head, *brokers = (
         group["template"]["metadata"]["annotations"] for group in groups(render_all(*_VARIANTS["everything"]))
     )
-    assert head == {"karpenter.sh/do-not-disrupt": "true", REVISION: ANY}
-    assert brokers == [{"example.com/note": "a: {{ b }}", REVISION: ANY}] * 5
+    assert head == {"karpenter.sh/do-not-disrupt": "true", REVISION: ANY, VERSION: ANY}
+    assert brokers == [{"example.com/note": "a: {{ b }}", REVISION: ANY, VERSION: ANY}] * 5
 
 
 def test_each_hook_has_its_own_account_as_argo_cd_needs() -> None:
@@ -265,6 +317,8 @@ def test_each_hook_has_its_own_account_as_argo_cd_needs() -> None:
     }
     assert events["Job", "raylog-delete"] == "pre-delete"
     for job in of_kind(documents, "Job"):
+        if not job["spec"]["template"]["spec"].get("automountServiceAccountToken", True):
+            continue
         account = job["spec"]["template"]["spec"]["serviceAccountName"]
         for kind in ("ServiceAccount", "Role", "RoleBinding"):
             assert events[kind, account] == events["Job", job["metadata"]["name"]]
@@ -273,11 +327,13 @@ def test_each_hook_has_its_own_account_as_argo_cd_needs() -> None:
 def test_the_reconciler_runs_unchanged_and_can_be_scheduled_like_the_head() -> None:
     documents = [each for each in render_all(*_VARIANTS["everything"]) if each["kind"] != "RayCluster"]
     pods = [node for node in walk(documents) if isinstance(node, dict) and "containers" in node]
-    assert {pod["containers"][0]["args"][0] for pod in pods} == {"run", "prepare", "delete", "test"}
     for pod in pods:
-        assert pod["containers"][0]["command"][-1].strip() == Path(reconciler.__file__).read_text().strip()
         assert pod["tolerations"] == [{"key": "kafka", "operator": "Exists"}]
         assert pod["imagePullSecrets"] == [{"name": "registry"}]
+    reconcilers = [pod for pod in pods if pod["containers"][0]["name"] == "reconciler"]
+    assert {pod["containers"][0]["args"][0] for pod in reconcilers} == {"run", "prepare", "delete", "test"}
+    for pod in reconcilers:
+        assert pod["containers"][0]["command"][-1].strip() == Path(reconciler.__file__).read_text().strip()
         assert ("ServiceAccount", pod["serviceAccountName"]) in by_name(documents)
 
 
@@ -288,11 +344,9 @@ def test_the_reconcilers_replicas_avoid_each_others_zone_and_can_read_redis() ->
     assert spec["replicas"] == 2
     term = avoided["podAffinityTerm"]
     assert (term["topologyKey"], term["labelSelector"]) == ("topology.kubernetes.io/zone", spec["selector"])
-    (container,), (volume,) = pod["containers"], pod["volumes"]
+    (container,) = pod["containers"]
     assert environment(container)["POD_NAME"] == {"fieldRef": {"fieldPath": "metadata.name"}}
-    (mount,) = container["volumeMounts"]
-    assert (mount["name"], volume["secret"]["secretName"]) == (volume["name"], "other")
-    assert Path(mount["mountPath"], "password") == reconciler.REDIS_PASSWORD
+    assert secret_files(pod)[reconciler.REDIS_PASSWORD.parent] == "other"
 
 
 def test_existing_storage_is_not_created_again() -> None:

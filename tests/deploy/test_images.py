@@ -56,7 +56,7 @@ def test_what_is_copied_is_there_and_installed_by_the_constraints(path: Path) ->
     assert sources >= {"pyproject.toml", "README.md", "LICENSE", "constraints.txt", *_packages()}
     (install,) = [run for run in of(path, "RUN") if "pip install" in run]
     assert re.search(r"\[azure,(cluster,)?gcp,registry,tables\]'", install), "for a bucket of any cloud"
-    assert "HATCH_BUILD_HOOKS_ENABLE=1" in install and sources >= {"hatch_build.py", "compile_modules.py"}
+    assert sources >= {"hatch_build.py", "compile_modules.py"}
     assert "RAYLOG_COMPILED=required" in install, "a compiler error must fail the build"
     assert re.search(r"--constraint \S*constraints\.txt", install)
     assert not [word for word in ("--index-url", "--trusted-host", "http:", "https:") if word in install]

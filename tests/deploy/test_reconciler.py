@@ -14,6 +14,7 @@ from deploy.helm.raylog.files import reconciler
 from deploy.helm.raylog.files.reconciler import (
     EVICTABLE,
     REVISION,
+    VERSION,
     Release,
     groups_of,
     ownership_patch,
@@ -46,13 +47,19 @@ class Kubernetes(Release):
     pending  fits on no node
     broken   never becomes ready
     denied   has wrong credentials: such a head is ready but does not run Raylog, so no further broker becomes ready
+
+    A broker starts only under a head of its own version. The version None stands for a chart that did not record it.
     """
 
-    def __init__(self, minimum=1, revision="old", zones="abc"):
+    def __init__(self, minimum=1, revision="old", zones="abc", version="1"):
+        self.version, self.redis, self.stopped = version, set(), []
         self.zones, self.capacity, self.quota, self.unresponsive = zones, 8, 8, set()
         self.name, self.cluster, self.budget, self.pods = "raylog", "cluster", "budget", "pods"
         metadata = {"resourceVersion": "1"}
-        self.objects = {"cluster": {"metadata": metadata}, "budget": {"metadata": dict(metadata), "spec": {}}}
+        self.objects = {
+            "cluster": {"metadata": metadata | {"uid": "uid"}},
+            "budget": {"metadata": metadata, "spec": {}},
+        }
         self.running, self.deleted, self._numbers = {}, [], itertools.count()
         self.deploy(revision, minimum)
         self.settle()
@@ -65,23 +72,43 @@ class Kubernetes(Release):
         """``revisions`` has the exceptions, by group."""
 
         def group(name):
-            return {"template": {"metadata": {"annotations": {REVISION: revisions.get(name, revision)}}}}
+            annotations = {REVISION: revisions.get(name, revision), "ray.io/external-storage-namespace": "uid"}
+            return {"template": {"metadata": {"annotations": annotations | ({VERSION: version} if version else {})}}}
 
+        version = self.version
         sizes = {"replicas": minimum, "minReplicas": minimum, "maxReplicas": 8}
         groups = [{"groupName": name, **group(name), **sizes} for name in self.zones]
         self.objects["cluster"]["spec"] = {"headGroupSpec": group("head"), "workerGroupSpecs": groups}
 
     def call(self, method, path, content=None):
         if method == "DELETE":
-            return self.evict(path.removeprefix("pods/"))
+            name, _, grace_s = path.removeprefix("pods/").partition("?gracePeriodSeconds=")
+            return self.evict(name, int(grace_s or 120))
         if method == "PATCH":
             objects, name = self.objects if path in self.objects else self.running, path.removeprefix("pods/")
             objects[name] = jsonpatch.apply_patch(objects[name], content)
         return self.objects.get(path) or {"items": list(self.running.values())}
 
-    def evict(self, name):
-        self.running[name]["metadata"]["deletionTimestamp"] = NOW
+    def evict(self, name, grace_s=120):
+        self.running[name]["metadata"] |= {"deletionTimestamp": NOW, "deletionGracePeriodSeconds": grace_s}
         self.deleted.append(name)
+
+    def stop_raylog(self):
+        """Record the head that is asked, and how many pods have been deleted so far."""
+        self.stopped += [(head, len(self.deleted)) for head in self.names("headgroup")]
+
+    def redis_state(self, action, cluster, namespace):
+        if action == "find":
+            return namespace in self.redis
+        assert namespace not in map(self.namespace, self.names("headgroup"))
+        self.redis.discard(namespace)
+        return True
+
+    def version_of(self, name):
+        return self.running[name]["metadata"]["annotations"].get(VERSION)
+
+    def namespace(self, head):
+        return "-".join(filter(None, ("uid", self.version_of(head))))
 
     def operate(self, rng):
         """Create and delete pods as KubeRay does. Some pods finish starting or terminating."""
@@ -105,7 +132,10 @@ class Kubernetes(Release):
         pod, group = self.running[name], name.partition("-")[0]
         if self.revision(name) == "pending" or self.names(group).index(name) >= self.capacity:
             return
-        has_controller = any(map(self.has_gateway, self.names("headgroup")))
+        heads = [head for head in self.names("headgroup") if self.version_of(head) == self.version_of(name)]
+        has_controller = any(map(self.has_gateway, heads))
+        if group == "headgroup" and not self.has_started(name) and self.revision(name) != "broken":
+            self.redis.add(self.namespace(name))
         if self.has_started(name) or (self.revision(name) != "broken" and (group == "headgroup" or has_controller)):
             pod["status"] = status(is_ready=name not in self.unresponsive)
         else:
@@ -118,14 +148,16 @@ class Kubernetes(Release):
         return self.running[name].get("status") in (status(is_ready=True), status(is_ready=False))
 
     def has_gateway(self, name):
-        return self.has_started(name) and not (name.startswith("head") and self.revision(name) == "denied")
+        is_denied = name.startswith("head") and self.revision(name) == "denied"
+        return self.has_started(name) and not is_denied and name not in dict(self.stopped)
 
     def settle(self, seed=0):
         """Return the most pods that were terminating at a time."""
         rng, most = Random(seed), 0
         for _ in range(200):
             self.operate(rng)
-            reconcile(self)
+            if self.version:
+                reconcile(self)
             most = max(most, sum("deletionTimestamp" in pod["metadata"] for pod in self.running.values()))
         return most
 
@@ -326,8 +358,6 @@ class LosingNodes(Reachable):
     def __init__(self):
         self.unmanaged, self.silent, self.replicas = set(), set(), []
         super().__init__()
-        self.objects["cluster"]["spec"]["gcsFaultToleranceOptions"] = {"redisAddress": "redis:6379"}
-        self.running["headgroup-0"]["metadata"]["annotations"] |= {"ray.io/external-storage-namespace": "uid"}
 
     def lose(self, *names, at=LONG_AGO):
         self.unmanaged.update(names)
@@ -359,15 +389,7 @@ class LosingNodes(Reachable):
         return self.replicas
 
 
-@pytest.fixture
-def states(monkeypatch):
-    """The address and the storage namespace of each GCS state in a Redis."""
-    stored = {("redis:6379", "uid")}
-    monkeypatch.setattr(reconciler, "has_gcs_state", lambda *place: place in stored)
-    return stored
-
-
-def test_only_the_head_of_a_lost_zone_is_replaced(states):
+def test_only_the_head_of_a_lost_zone_is_replaced():
     kubernetes = LosingNodes()
     kubernetes.lose("headgroup-0", "a-1")
     assert "node is unreachable" in reconcile(kubernetes)
@@ -384,7 +406,7 @@ def test_only_the_head_of_a_lost_zone_is_replaced(states):
         pytest.param({"silent": {"headgroup-0", "a-1", "b-2", "c-3"}}, id="the reconciler reaches no pod"),
     ],
 )
-def test_an_unreachable_head_is_kept(change, states):
+def test_an_unreachable_head_is_kept(change):
     kubernetes = LosingNodes()
     kubernetes.lose("headgroup-0", at=change.get("at", LONG_AGO))
     vars(kubernetes).update(change)
@@ -392,15 +414,15 @@ def test_an_unreachable_head_is_kept(change, states):
     assert kubernetes.deleted == []
 
 
-def test_a_head_whose_replacement_would_restart_the_brokers_is_left_to_the_operator(states):
+def test_a_head_whose_replacement_would_restart_the_brokers_is_left_to_the_operator():
     kubernetes = LosingNodes()
     kubernetes.lose("headgroup-0")
-    states.clear()
+    kubernetes.redis.clear()
     assert "lacks Ray's state" in reconcile(kubernetes)
     assert kubernetes.deleted == []
 
 
-def test_a_silent_head_whose_kubelet_reports_is_kept(states):
+def test_a_silent_head_whose_kubelet_reports_is_kept():
     kubernetes = LosingNodes()
     kubernetes.running["headgroup-0"]["status"] = status(is_ready=False)
     kubernetes.silent = {"headgroup-0"}
@@ -409,13 +431,134 @@ def test_a_silent_head_whose_kubelet_reports_is_kept(states):
 
 
 @pytest.mark.parametrize(("due", "deleted"), [(NOW, []), (LONG_AGO, ["headgroup-0"])])
-def test_a_head_that_was_lost_while_it_started_is_replaced_after_its_eviction(due, deleted, states):
+def test_a_head_that_was_lost_while_it_started_is_replaced_after_its_eviction(due, deleted):
     kubernetes = LosingNodes()
     kubernetes.running["headgroup-0"]["status"] = status(is_ready=False, was_ready=False)
     kubernetes.running["headgroup-0"]["metadata"]["deletionTimestamp"] = due
     kubernetes.silent = {"headgroup-0"}
     reconcile(kubernetes)
     assert kubernetes.deleted == deleted
+
+
+def upgraded(kubernetes, version="2", revision="new"):
+    kubernetes.version = version
+    kubernetes.deploy(revision)
+    return kubernetes
+
+
+@pytest.mark.parametrize("network", [Reachable, Refusing])
+@pytest.mark.parametrize("version", [None, "1"])
+def test_a_new_version_stops_raylog_and_then_replaces_every_pod(version, network):
+    kubernetes = network(version=version)
+    kubernetes.groups[1]["replicas"] = 3
+    kubernetes.settle()
+    before = set(kubernetes.running)
+    assert unsettled(upgraded(kubernetes))
+    assert kubernetes.settle() == 5, "the brokers leave together, after the head"
+    assert (kubernetes.stopped, kubernetes.deleted[0]) == ([("headgroup-0", 0)], "headgroup-0")
+    assert (sorted(kubernetes.deleted), kubernetes.state()) == (sorted(before), ([1, 3, 1], {"new"}, 5))
+    assert (kubernetes.redis, unsettled(kubernetes)) == ({"uid-2"}, "")
+
+
+def test_a_change_within_a_version_neither_stops_raylog_nor_clears_its_state():
+    kubernetes = upgraded(Reachable(), version="1")
+    assert (kubernetes.settle(), kubernetes.stopped, kubernetes.redis) == (1, [], {"uid-1"})
+
+
+class KilledError(Exception):
+    pass
+
+
+class Killing(Reachable):
+    """Kills the reconciler at one of its requests."""
+
+    requests_left = -1
+
+    def call(self, method, path, content=None):
+        self.requests_left -= method != "GET"
+        if self.requests_left == 0:
+            self.requests_left = -1
+            raise KilledError
+        return super().call(method, path, content)
+
+    def run_until_killed(self, request):
+        self.requests_left = request
+        with pytest.raises(KilledError):
+            self.settle()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("request_", range(1, 9))
+def test_a_reconciler_that_restarts_at_any_step_completes_the_upgrade(request_):
+    kubernetes = Killing()
+    kubernetes.groups[1]["replicas"] = 2
+    kubernetes.settle()
+    upgraded(kubernetes).run_until_killed(request_)
+    kubernetes.settle()
+    assert (kubernetes.stopped[0], kubernetes.state()) == (("headgroup-0", 0), ([1, 2, 1], {"new"}, 4))
+    assert (kubernetes.redis, unsettled(kubernetes)) == ({"uid-2"}, "")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("request_", range(1, 7))
+def test_a_rollback_at_any_step_runs_raylog_again(request_):
+    kubernetes = Killing()
+    upgraded(kubernetes).run_until_killed(request_)
+    upgraded(kubernetes, "1", "old").settle()
+    (head,) = kubernetes.names("headgroup")
+    assert (kubernetes.has_gateway(head), kubernetes.state(), unsettled(kubernetes)) == (
+        True,
+        ([1] * 3, {"old"}, 3),
+        "",
+    )
+
+
+def test_the_new_head_that_replaces_a_dead_one_is_not_stopped():
+    kubernetes = Reachable(version=None)
+    del upgraded(kubernetes).running["headgroup-0"]
+    kubernetes.settle()
+    assert (kubernetes.stopped, kubernetes.deleted) == ([], ["a-1", "b-2", "c-3"])
+    assert (kubernetes.redis, unsettled(kubernetes)) == ({"uid-2"}, "")
+
+
+def test_an_unreachable_head_of_the_former_version_is_replaced_without_a_stop_or_its_state():
+    kubernetes = upgraded(LosingNodes())
+    kubernetes.redis.clear()
+    kubernetes.lose("headgroup-0", "a-1", at=NOW)
+    assert (reconcile(kubernetes), kubernetes.deleted) == ("Waiting, because headgroup-0 is unreachable.", [])
+    kubernetes.lose("headgroup-0", at=LONG_AGO)
+    kubernetes.settle()
+    assert (kubernetes.stopped, kubernetes.deleted) == ([], ["headgroup-0", "a-1", "b-2", "c-3"])
+    assert all(map(kubernetes.has_gateway, kubernetes.names("headgroup") + kubernetes.names("b")))
+    assert reconcile(kubernetes) == "Waiting, because a-1 is terminating."
+
+
+def test_a_new_version_also_ends_a_draining_broker_and_one_that_has_outlived_its_group():
+    kubernetes = Reachable()
+    kubernetes.running["c-3"]["spec"] = {"volumes": [{"persistentVolumeClaim": {"claimName": "wal"}}]}
+    kubernetes.zones = "ab"
+    del upgraded(kubernetes).running["headgroup-0"]
+    kubernetes.evict("a-1")
+    reconcile(kubernetes)
+    assert [pod["metadata"]["deletionGracePeriodSeconds"] for pod in kubernetes.running.values()] == [5, 5, 5]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("wrong", ["pending", "broken", "denied"])
+@pytest.mark.parametrize("correction", [("1", "old"), ("2", "new")], ids=["rollback", "right values"])
+def test_a_new_version_that_cannot_start_is_reported_and_can_be_corrected(wrong, correction):
+    kubernetes = upgraded(Reachable(), revision=wrong)
+    kubernetes.settle()
+    assert "is not ready" in reconcile(kubernetes)
+    upgraded(kubernetes, *correction).settle()
+    assert (kubernetes.redis, unsettled(kubernetes)) == ({f"uid-{correction[0]}"}, "")
+
+
+def test_state_that_cannot_be_cleared_is_reported_once():
+    kubernetes, rng = upgraded(Reachable()), Random(0)
+    kubernetes.redis_state = lambda *_: False
+    reports = [kubernetes.operate(rng) or reconcile(kubernetes) for _ in range(200)]
+    assert (sum("RAYuid-1@*" in report for report in reports), reports[-1]) == (1, "All pods are current and ready.")
 
 
 def test_one_replica_acts_until_it_is_lost_and_does_not_take_over_again(monkeypatch):

@@ -2,6 +2,7 @@
 
 write  Write numbered records idempotently until the file `stop` exists, and save those that were acknowledged.
 audit  Read the topic, and fail if it differs from the acknowledged records.
+resume Read the topic's new records in a group, and fail unless the group has now read each offset exactly once.
 check  Create a topic, which needs a controller, and write a record to each of its partitions.
 load   Write a few MiB/s to another topic until the file `calm` exists.
 """
@@ -19,7 +20,7 @@ PARTITIONS = 6
 LOAD_PARTITIONS = 12
 """Three for each leader. With six, two leaders would get a third of the load each, which nearly saturates them."""
 ZONES = ("zone-a", "zone-b")
-ACKNOWLEDGED = Path("acknowledged.json")
+ACKNOWLEDGED, CONSUMED = Path("acknowledged.json"), Path("consumed.json")
 
 
 def create_topic(settings, topic, partitions=PARTITIONS):
@@ -54,9 +55,12 @@ def write(settings):
     return len(acknowledged) == sent
 
 
-def audit(settings):
-    consumer = Consumer(settings | {"group.id": "audit", "enable.partition.eof": True, "enable.auto.commit": False})
-    consumer.assign([TopicPartition("audited", partition, 0) for partition in range(PARTITIONS)])
+def consumer_in(group, settings):
+    reading = {"enable.partition.eof": True, "enable.auto.commit": False, "auto.offset.reset": "earliest"}
+    return Consumer(settings | reading | {"group.id": group})
+
+
+def read_to_end(consumer):
     records, finished = [], set()
     while len(finished) < PARTITIONS:
         if (message := consumer.poll(1)) is None:
@@ -65,6 +69,26 @@ def audit(settings):
             records.append((message.partition(), message.offset(), int(message.value())))
         elif message.error().code() == KafkaError._PARTITION_EOF:
             finished.add(message.partition())
+    return records
+
+
+def resume(settings):
+    consumer = consumer_in("resumed", settings)
+    consumer.subscribe(["audited"])
+    records = read_to_end(consumer)
+    consumer.commit(asynchronous=False)
+    consumer.close()
+    consumed = (json.loads(CONSUMED.read_text()) if CONSUMED.exists() else []) + records
+    CONSUMED.write_text(json.dumps(consumed))
+    offsets = [[offset for at, offset, _ in consumed if at == partition] for partition in range(PARTITIONS)]
+    print(f"{len(records)} new records, {len(consumed)} in all")
+    return all(own and own == list(range(len(own))) for own in offsets)
+
+
+def audit(settings):
+    consumer = consumer_in("audit", settings)
+    consumer.assign([TopicPartition("audited", partition, 0) for partition in range(PARTITIONS)])
+    records = read_to_end(consumer)
     consumer.close()
     acknowledged = sorted(tuple(record) for record in json.loads(ACKNOWLEDGED.read_text()))
     is_in_order = all(value == offset * PARTITIONS + partition for partition, offset, value in records)
@@ -100,4 +124,4 @@ def load(settings):
 if __name__ == "__main__":
     command, bootstrap, *pairs = sys.argv[1:]
     given = {"bootstrap.servers": bootstrap, "log_level": 0} | dict(pair.split("=", 1) for pair in pairs)
-    sys.exit(not {"write": write, "audit": audit, "check": check, "load": load}[command](given))
+    sys.exit(not {"write": write, "audit": audit, "resume": resume, "check": check, "load": load}[command](given))

@@ -25,7 +25,7 @@ LAST_VERSION = yaml.safe_load(
 IMAGE = "registry.example.com/raylog"
 BOOTSTRAP = "raylog.raylog.svc:9092"
 BROKERS, HEAD = "app.kubernetes.io/name=raylog-broker", "ray.io/node-type=head"
-RECONCILERS = "app.kubernetes.io/name=raylog-reconciler"
+RAY_PODS, RECONCILERS = "ray.io/cluster=raylog", "app.kubernetes.io/name=raylog-reconciler"
 _ENVIRONMENT = os.environ | {"RAYLOG_K8S": str(STATE)}
 _WAIT_S_MAX = 900
 
@@ -107,7 +107,7 @@ def unscheduled(selector):
 
 
 def image_tags():
-    pods = items("pods", "--selector=ray.io/cluster=raylog")
+    pods = items("pods", f"--selector={RAY_PODS}")
     return {pod["spec"]["containers"][0]["image"].rpartition(":")[2] for pod in pods}
 
 

@@ -18,6 +18,7 @@ from tests.kubernetes.cluster import (
     BROKERS,
     HEAD,
     HELM_3,
+    RAY_PODS,
     RECONCILERS,
     brokers,
     deploy,
@@ -74,18 +75,26 @@ def evictions_allowed():
     return budget["status"]["disruptionsAllowed"]
 
 
-def rolled_to(tag):
-    """Wait for a rollout, during which at most one of the two brokers may be unavailable."""
+def serves_with(tag):
+    """Wait until only this release runs, and check that the producer and a group continue where they were."""
+    until(lambda: image_tags() == {tag} and brokers() == ONE_EACH, f"all pods run {tag}")
+    writes_continue()
+    print(output_of(start_client("resume")))
+    (cluster_,) = items("rayclusters")
+    (namespace,) = until(lambda: len(found := redis_namespaces()) == 1 and found, "Redis has one cluster's state")
+    assert namespace.startswith(f"RAY{cluster_['metadata']['uid']}")
 
-    def is_done():
-        assert any(map(is_ready, items("pods", f"--selector={BROKERS}")))
-        return image_tags() == {tag} and has_ready_head()
 
-    until(is_done, f"all pods run {tag}")
+def redis_namespaces():
+    return {key.partition("@")[0] for key in redis("keys", "*").split()}
 
 
-def uninstall(**options):
-    helm("uninstall", "raylog", **options)
+def reconcilers_log():
+    return kubectl("logs", f"--selector={RECONCILERS}", "--tail=-1")
+
+
+def uninstall(*arguments, **options):
+    helm("uninstall", "raylog", *arguments, **options)
     assert items("rayclusters") == items("pods", f"--selector={BROKERS}") == []
     assert redis("dbsize") == "0"
 
@@ -121,26 +130,63 @@ def test_a_rollback_removes_the_trials_brokers_that_fit_on_no_node():
 
 
 def test_the_last_release_is_installed(writer):
+    serves_with(cluster.LAST_VERSION)
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ([f"--set=image.tag={cluster.LAST_VERSION}"], f"The image has Raylog {cluster.LAST_VERSION}, but this chart"),
+        (["--set=image.tag=missing", "--timeout=10s"], "raylog-image-check"),
+    ],
+    ids=["old tag", "missing tag"],
+)
+def test_an_upgrade_to_a_wrong_image_fails_and_changes_nothing(options, message, writer):
+    before = pod_names(RAY_PODS), pod_names(RECONCILERS)
+    with pytest.raises(AssertionError, match=message):
+        deploy(*options)
     writes_continue()
+    assert (pod_names(RAY_PODS), pod_names(RECONCILERS)) == before
 
 
-def test_one_upgrade_replaces_every_pod(writer):
+def test_one_upgrade_stops_the_last_release_and_starts_this_one(writer):
+    former = redis_namespaces()
     deploy()
-    rolled_to(__version__)
     helm_test()
-    assert (brokers(), evictions_allowed()) == (ONE_EACH, 1)
+    serves_with(__version__)
+    assert "flushing the WAL to the bucket" in reconcilers_log() and "succeeded" in reconcilers_log()
+    assert (redis_namespaces() & former, evictions_allowed()) == (set(), 1)
 
 
-def test_a_rollback_to_the_last_release_and_another_upgrade(writer):
-    helm("rollback", "raylog")
-    rolled_to(cluster.LAST_VERSION)
-    writes_continue()
+def test_the_guides_steps_return_to_the_last_release(writer):
+    uninstall("--keep-history")
+    helm("rollback", "raylog", "1")
+    serves_with(cluster.LAST_VERSION)
+
+
+def test_an_upgrade_survives_the_loss_of_the_old_head_and_of_the_reconciler(writer):
+    (head,) = pod_names(HEAD)
+    deploy("--set=brokers.podAnnotations.team=data")
+    kubectl("delete", "pod", head, "--now", "--ignore-not-found")
+    kubectl("delete", "pod", f"--selector={RECONCILERS}", "--now")
+    helm_test()
+    serves_with(__version__)
+
+
+def test_a_change_within_the_release_replaces_one_broker_at_a_time(writer):
+    head, outdated = pod_names(HEAD), pod_names(BROKERS)
     deploy()
-    rolled_to(__version__)
+
+    def has_rolled():
+        assert any(map(is_ready, items("pods", f"--selector={BROKERS}")))
+        return not pod_names(BROKERS) & outdated
+
+    until(has_rolled, "both brokers are replaced")
     helm_test()
+    assert (pod_names(HEAD), brokers()) == (head, ONE_EACH)
 
 
-def test_a_version_that_cannot_start_costs_one_broker_until_the_rollback(writer):
+def test_a_change_that_cannot_start_costs_one_broker_until_the_rollback(writer):
     deploy("--set=brokers.nodeSelector.pool=missing")
 
     def has_stalled():
@@ -233,11 +279,6 @@ def test_a_node_with_the_head_and_its_zones_only_broker_is_drained(writer):
     run("sh", "deploy/kuberay/brokers.sh", "remove", *extra)
 
 
-def test_the_upgrade_is_finished_separately(writer):
-    finish = ("raylog", "upgrade", "finish", "--yes", f"--bootstrap-server={cluster.BOOTSTRAP}")
-    assert "is finished" in kubectl("exec", "svc/raylog-head-svc", "--container=ray-head", "--", *finish)
-
-
 def test_load_adds_brokers_in_both_zones_and_an_upgrade_keeps_them(writer):
     load = start_client("load")
     deploy(SCALING)
@@ -262,6 +303,7 @@ def test_no_record_was_lost(writer):
     kubectl("exec", "client", "--", "touch", "stop")
     print(output_of(writer))
     print(output_of(start_client("audit")))
+    print(output_of(start_client("resume")))
 
 
 def test_a_plain_uninstall_removes_the_cluster():
@@ -287,22 +329,30 @@ def test_helm_3_raises_the_minimum_and_its_rollback_lowers_it():
     uninstall(program=HELM_3)
 
 
-def test_the_kustomize_files_serve_the_same_bucket(tmp_path):
-    folder = shutil.copytree(ROOT / "deploy/kuberay/base", tmp_path / "base")
-    adapt(folder)
+def stop_kustomized():
+    kubectl("exec", "svc/raylog-head-svc", "--container=ray-head", "--", "raylog", "stop")
+    kubectl("delete", "pod", f"--selector={BROKERS}", "--grace-period=5", "--wait=false")
+    kubectl("delete", "raycluster", "raylog")
+
+
+def test_the_kustomize_files_of_the_last_release_and_then_these_serve_the_same_bucket(tmp_path):
+    kubectl("apply", "--kustomize", adapted(cluster.LAST_RELEASE, tmp_path / "last"))
+    until(lambda: brokers() == ONE_EACH, "the last release's brokers are ready")
+    stop_kustomized()
+    folder = adapted(ROOT, tmp_path / "base")
     kubectl("apply", "--kustomize", folder)
-    until(lambda: brokers() == ONE_EACH, "the brokers are ready")
+    until(lambda: image_tags() == {__version__} and brokers() == ONE_EACH, "the brokers are ready")
     replaced = min(pod_names(BROKERS))
     run("sh", "deploy/kuberay/brokers.sh", "replace", replaced)
     assert brokers() == ONE_EACH and replaced not in pod_names(BROKERS)
     output_of(start_client("audit"))
-    kubectl("exec", "svc/raylog-head-svc", "--container=ray-head", "--", "raylog", "stop")
-    kubectl("delete", "raycluster", "raylog")
+    stop_kustomized()
     kubectl("delete", "--ignore-not-found", "--kustomize", folder)
 
 
-def adapt(folder):
-    """Replace the placeholders as the guide says, and fit the pods on two small nodes."""
+def adapted(sources, folder):
+    """Copy the base overlay, replace its placeholders as the guide says, and fit the pods on two small nodes."""
+    shutil.copytree(sources / "deploy/kuberay/base", folder)
     values = yaml.safe_load((cluster.HERE / "values.yaml").read_text())
     edits = [
         "/monitor.yaml/d",
@@ -322,3 +372,4 @@ def adapt(folder):
         container["resources"] |= values["brokers"]["resources"]
         container["envFrom"] = [{"secretRef": {"name": "raylog-s3"}}]
     (folder / "raycluster.yaml").write_text(json.dumps(ray))
+    return folder

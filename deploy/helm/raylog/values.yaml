@@ -11,12 +11,12 @@ zones: {}
 image:
   # The repository to which you pushed the image of deploy/Dockerfile.
   repository: ""
-  # Defaults to the chart's version.
+  # Defaults to the chart's version. Whatever its tag, the image must have that version of Raylog.
   tag: ""
   # Names of Secrets with the registry's credentials.
   pullSecrets: []
-  # The version of Ray in the image.
-  rayVersion: 2.60.0
+  # The version of Ray in the image. A change stops Raylog and replaces all pods together.
+  rayVersion: 2.61.0
 
 serviceAccount:
   # Names the cloud identity with which the pods access the bucket.

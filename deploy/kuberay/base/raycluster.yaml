@@ -9,7 +9,7 @@ kind: RayCluster
 metadata:
   name: raylog
 spec:
-  rayVersion: 2.60.0
+  rayVersion: 2.61.0
   # Ray requires an authentication token. KubeRay creates it as the Secret `raylog`, and passes it to Ray's containers.
   authOptions:
     mode: token

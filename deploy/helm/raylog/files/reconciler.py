@@ -1,12 +1,13 @@
 """Keeps a RayCluster in line with its Helm release, where KubeRay does not. Usage: reconciler.py COMMAND
 
 run      Replace outdated pods and an unreachable head, remove surplus pods, and keep the disruption budget current.
+         Pods are replaced one at a time, unless their version has changed. Then Raylog stops, and all are replaced.
 prepare  Before an upgrade or a rollback, let Helm change the fields that other programs have written.
 delete   Before an uninstall, stop Raylog and delete the RayCluster, while KubeRay still has its service account.
 test     Wait until all pods are current and ready, and then write and read records.
 
-The chart passes this text to the Python in Raylog's image. It imports only the standard library, so any image works.
-An image without ``raylog.actors.startup.redis_state`` leaves an unreachable head to the operator.
+The chart passes this text to the Python in Raylog's image. It imports only the standard library, to stay small, and
+keeps no state between its steps, so it may restart at any time.
 
 Several replicas may run, of which one is active. Every patch of the RayCluster or the budget, and the deletion of an
 unreachable head, also fails if the object has changed since it was read.
@@ -26,7 +27,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, Literal
 from urllib.error import HTTPError
 from urllib.request import HTTPSHandler, ProxyHandler, Request, build_opener
 
@@ -35,11 +36,16 @@ Patch = list[Object]
 
 REVISION: Final = "raylog.io/revision"
 """A pod template's annotation, which changes when its pods must be replaced."""
+VERSION: Final = "raylog.io/version"
+"""A pod template's annotation with the versions of Raylog and Ray. Pods of two versions cannot share a cluster."""
+STATE: Final = "raylog.io/redis-namespace"
+"""The disruption budget's annotation with the namespace of Ray's state in Redis, to be cleared when it changes."""
 MINIMUMS: Final = "raylog.io/minimums"
 """The disruption budget's annotation with each group's minimum size, as far as it has been applied."""
 EVICTABLE: Final = "raylog.io/evictable"
 """The label that exempts the head from the disruption budget."""
 REDIS_PASSWORD: Final = Path("/etc/raylog-redis/password")
+RAY_TOKEN: Final = Path("/etc/raylog-token/auth_token")
 _GROUP: Final = "ray.io/group"
 _NODE_TYPE: Final = "ray.io/node-type"
 _ACCOUNT: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
@@ -62,6 +68,7 @@ class Pod:
     address: str
     is_head: bool
     is_current: bool
+    has_other_version: bool
     is_ready: bool
     was_ever_ready: bool
     is_leaving: bool
@@ -125,10 +132,11 @@ def groups_of(cluster: Object, pods: list[Object], earlier_minimums: Mapping[str
     workers = cluster["spec"]["workerGroupSpecs"]
     head = {**cluster["spec"]["headGroupSpec"], "groupName": "headgroup", "minReplicas": 1, "maxReplicas": 1}
     specs = {spec["groupName"]: spec for spec in (*workers, head)}
+    version = _annotation(head["template"], VERSION)
     members: dict[str, list[Object]] = {name: [] for name in specs}
     for pod in pods:
         labels = pod["metadata"]["labels"]
-        if labels.get(_NODE_TYPE) in {"head", "worker"} and (labels[_GROUP] in specs or not _may_hold_wal(pod)):
+        if labels.get(_NODE_TYPE) in {"head", "worker"} and (labels[_GROUP] in specs or not _holds_wal(pod, version)):
             members.setdefault(labels[_GROUP], []).append(pod)
     groups = []
     for index, (name, own) in enumerate(members.items()):
@@ -140,19 +148,20 @@ def groups_of(cluster: Object, pods: list[Object], earlier_minimums: Mapping[str
             earlier_minimum=earlier_minimums.get(name, 0) if name in specs else len(own),
             maximum=spec["maxReplicas"],
             replicas=spec.get("replicas", 0),
-            pods=[_pod(pod, spec) for pod in own],
+            pods=[_pod(pod, spec, version) for pod in own],
         )
         groups.append(group)
     return groups
 
 
-def _may_hold_wal(pod: Object) -> bool:
+def _holds_wal(pod: Object, version: str) -> bool:
     """Such a broker outlives its group, because no other broker may be able to take over its WAL's partitions."""
     has_claim = any("persistentVolumeClaim" in volume for volume in pod.get("spec", {}).get("volumes", ()))
-    return has_claim and _pod(pod, _REMOVED_GROUP).was_ever_ready
+    broker = _pod(pod, _REMOVED_GROUP, version)
+    return has_claim and broker.was_ever_ready and not broker.has_other_version
 
 
-def _pod(pod: Object, group: Object) -> Pod:
+def _pod(pod: Object, group: Object, version: str) -> Pod:
     metadata, status = pod["metadata"], pod.get("status", {})
     is_ready = _holds(pod, "Ready")
     listed = group.get("scaleStrategy", {}).get("workersToDelete", ())
@@ -161,6 +170,7 @@ def _pod(pod: Object, group: Object) -> Pod:
         address=status.get("podIP", ""),
         is_head=metadata["labels"][_NODE_TYPE] == "head",
         is_current=_annotation(pod, REVISION) == _annotation(group["template"], REVISION),
+        has_other_version=_annotation(pod, VERSION) != version,
         is_ready=is_ready,
         # Ready is False from the start, so any change since the pod's initialisation means that it was True.
         was_ever_ready=is_ready or _changed_at(pod, "Ready") > _changed_at(pod, "Initialized"),
@@ -204,6 +214,24 @@ def _head(groups: list[Group]) -> Pod | None:
 
 def _brokers(groups: list[Group]) -> list[Pod]:
     return [pod for group in groups for pod in group.pods if not pod.is_head]
+
+
+def of_other_versions(groups: list[Group]) -> list[Pod]:
+    """Return the pods that a change of version must end now: the head, or once that is gone, the brokers.
+
+    Until then, Ray's autoscaler in the head would request a further replacement for each deleted broker.
+    """
+    others = [pod for group in groups for pod in group.pods if pod.has_other_version]
+    return [pod for pod in others if pod.is_head] or [pod for pod in others if _grace_s(pod) > _STOPPED_GRACE_S]
+
+
+def _grace_s(pod: Pod) -> float:
+    return float(pod.source["metadata"].get("deletionGracePeriodSeconds", "inf"))
+
+
+def redis_namespace(head: Pod) -> str:
+    """Each version has its own, so that no head resumes the actors of another. _head.tpl sets it in the same way."""
+    return f"{_annotation(head.source, _STORAGE_NAMESPACE)}-{_annotation(head.source, VERSION)}"
 
 
 def failed_head(groups: list[Group], runs_raylog: Callable[[Pod], bool | None]) -> Pod | None:
@@ -315,7 +343,7 @@ def head_patch(head: Pod, groups: list[Group]) -> Patch:
     is_evictable = is_budget_spent and not any(pod.is_leaving for pod in brokers)
     if is_evictable == head.is_evictable:
         return []
-    path = f"/metadata/labels/{EVICTABLE.replace('/', '~1')}"
+    path = _pointer("labels", EVICTABLE)
     return [_set(path, "true") if is_evictable else {"op": "remove", "path": path}]
 
 
@@ -332,12 +360,16 @@ def ownership_patch(owned: Object) -> Patch:
     ]
 
 
+def _pointer(field: str, key: str) -> str:
+    return f"/metadata/{field}/{key.replace('/', '~1')}"
+
+
 def _set(path: str, value: object) -> Object:
     return {"op": "add", "path": path, "value": value}
 
 
 class Release:
-    """The release's objects in the Kubernetes API. Its methods raise OSError or HTTPException."""
+    """The release's Kubernetes objects, its pods and its Redis. Its methods raise OSError or HTTPException."""
 
     def __init__(self, name: str) -> None:
         namespace = (_ACCOUNT / "namespace").read_text()
@@ -378,6 +410,10 @@ class Release:
         selector = f"app.kubernetes.io/name={self.name}-reconciler"
         return list(self.call("GET", f"{self.pods}?labelSelector={selector}")["items"])
 
+    def delete_stopped(self, name: str) -> None:
+        """Delete a pod after Raylog has stopped. Without its head, a broker would use its whole grace period."""
+        self.find(f"{self.pods}/{name}?gracePeriodSeconds={_STOPPED_GRACE_S}", method="DELETE")
+
     def force_delete(self, pod: Pod) -> None:
         """Remove a pod without waiting for its kubelet, unless it has changed since it was read."""
         seen = {key: pod.source["metadata"][key] for key in ("uid", "resourceVersion")}
@@ -409,19 +445,25 @@ class Release:
             return isinstance(error, ConnectionRefusedError)
         return True
 
+    def redis_state(self, action: Literal["find", "clear"], cluster: Object, namespace: str) -> bool:
+        """Find or clear Ray's state, and return whether that succeeded. Ray's own Redis client knows TLS."""
+        environment = os.environ | {
+            "RAY_REDIS_ADDRESS": cluster["spec"]["gcsFaultToleranceOptions"]["redisAddress"],
+            "REDIS_PASSWORD": REDIS_PASSWORD.read_text(),
+            "RAY_external_storage_namespace": namespace,
+        }
+        command = [sys.executable, "-m", "raylog.actors.startup.redis_state", action]
+        with suppress(subprocess.TimeoutExpired):
+            done = subprocess.run(command, env=environment, capture_output=True, timeout=_REDIS_S_MAX, check=False)
+            return done.returncode == 0
+        return False
 
-def has_gcs_state(address: str, namespace: str) -> bool:
-    """Return whether a new head would find its state in Redis. Raylog's image has Ray's own client, which knows TLS."""
-    environment = os.environ | {
-        "RAY_REDIS_ADDRESS": address,
-        "REDIS_PASSWORD": REDIS_PASSWORD.read_text(),
-        "RAY_external_storage_namespace": namespace,
-    }
-    command = [sys.executable, "-m", "raylog.actors.startup.redis_state"]
-    with suppress(subprocess.TimeoutExpired):
-        done = subprocess.run(command, env=environment, capture_output=True, timeout=_REDIS_S_MAX, check=False)
-        return done.returncode == 0
-    return False
+    def stop_raylog(self) -> None:
+        """Flush the WALs to the bucket, with the head's own code. If that fails, the records stay in the WALs."""
+        command = ["ray", "job", "submit", f"--address=http://{self.name}-head-svc:8265", "--", "raylog", "stop"]
+        environment = os.environ | {"RAY_AUTH_MODE": "token", "RAY_AUTH_TOKEN_PATH": str(RAY_TOKEN)}
+        with suppress(subprocess.TimeoutExpired):
+            subprocess.run(command, env=environment, timeout=_STOP_S_MAX, check=False)
 
 
 def reconcile_if_active(release: Release) -> str:
@@ -438,6 +480,9 @@ def reconcile(release: Release) -> str:
         return "The RayCluster is being deleted."
     if lost := lost_head(groups, time.time(), release.responds):
         return replace_lost_head(release, cluster, lost)
+    if others := of_other_versions(groups):
+        release.patch(release.cluster, cluster, cluster_patch(groups, []))  # before the sizes are gone with the pods
+        return end_version(release, others)
     failed = failed_head(groups, release.runs_raylog) if removals(groups) else None
     due = due_removals(groups, failed)
     budget = release.patch(release.budget, budget, budget_patch(budget, groups))
@@ -448,21 +493,46 @@ def reconcile(release: Release) -> str:
         if removal.group.index is None:
             release.call("DELETE", f"{release.pods}/{removal.pod.name}")
     release.patch(release.cluster, cluster, ownership_patch(cluster))
-    release.patch(release.budget, budget, ownership_patch(budget))
+    budget = release.patch(release.budget, budget, ownership_patch(budget))
     if due:
         return " ".join(f"{'Replacing' if each.is_replaced else 'Removing'} {each.pod.name}." for each in due)
+    if head and head.is_ready and (report := clear_former_state(release, cluster, budget, head)):
+        return report
     obstacle = next(obstacles(groups, failed), None)
     return f"Waiting, because {obstacle}." if obstacle else "All pods are current and ready."
 
 
+def end_version(release: Release, pods: list[Pod]) -> str:
+    """Stop Raylog and delete its head, or delete its brokers. KubeRay replaces them, and the new head starts Raylog."""
+    first = pods[0]
+    if first.is_head:
+        if first.unreachable_since_s is not None:  # without its kubelet, a stopped head could not be replaced
+            return f"Waiting, because {first.name} is {'terminating' if first.is_leaving else 'unreachable'}."
+        # Only a new head starts Raylog again, so this one must count as outdated even after a rollback.
+        release.call("PATCH", f"{release.pods}/{first.name}", [_set(_pointer("annotations", REVISION), "stopped")])
+        log("Stopping Raylog, because the version has changed.")
+        release.stop_raylog()
+    for pod in pods:
+        release.delete_stopped(pod.name)
+    return " ".join(f"Replacing {pod.name}." for pod in pods)
+
+
+def clear_former_state(release: Release, cluster: Object, budget: Object, head: Pod) -> str:
+    """Clear the state that the previous version has left in Redis. KubeRay's default namespace is the cluster's UID."""
+    former, current = _annotation(budget, STATE) or cluster["metadata"]["uid"], redis_namespace(head)
+    if former == current:
+        return ""
+    is_cleared = release.redis_state("clear", cluster, former)
+    release.call("PATCH", release.budget, [_set(_pointer("annotations", STATE), current)])
+    return "" if is_cleared else f"Cannot clear Ray's former state in Redis: delete any keys named RAY{former}@*."
+
+
 def replace_lost_head(release: Release, cluster: Object, head: Pod) -> str:
     """Delete the head if Redis has its state. Without it, all brokers restart, so the operator must choose the time."""
-    redis = cluster["spec"]["gcsFaultToleranceOptions"]["redisAddress"]
-    if not has_gcs_state(redis, _annotation(head.source, _STORAGE_NAMESPACE)):
+    if not head.has_other_version and not release.redis_state("find", cluster, redis_namespace(head)):
         return (
-            f"{head.name} is unreachable, but Redis is unavailable or lacks Ray's state, or Raylog's image is too old "
-            "to check. Restore Redis, wait for the node, or delete the pod with --force, which restarts all brokers if "
-            "the state is lost."
+            f"{head.name} is unreachable, but Redis is unavailable or lacks Ray's state. Restore Redis, wait for the "
+            "node, or delete the pod with --force, which restarts all brokers if the state is lost."
         )
     release.force_delete(head)
     return f"Replacing {head.name}, whose node is unreachable."
@@ -474,21 +544,13 @@ def prepare(release: Release) -> str:
     return ""
 
 
-def stop_raylog(release: Release) -> None:
-    """Flush the WALs to the bucket, if the head responds. Otherwise their records stay on their volumes."""
-    command = ["ray", "job", "submit", f"--address=http://{release.name}-head-svc:8265", "--", "raylog", "stop"]
-    with suppress(subprocess.TimeoutExpired):
-        subprocess.run(command, timeout=_STOP_S_MAX, check=False)
-
-
 def delete(release: Release) -> str:
     cluster = release.find(release.cluster)
     brokers = [pod["metadata"] for pod in release.list_pods() if pod["metadata"]["labels"].get(_NODE_TYPE) == "worker"]
     if cluster is not None and "deletionTimestamp" not in cluster["metadata"]:
-        stop_raylog(release)
-        # Without its head, a broker would use its whole grace period. Helm never deletes a test's pod.
-        for name in (*(broker["name"] for broker in brokers), f"{release.name}-test"):
-            release.find(f"{release.pods}/{name}?gracePeriodSeconds={_STOPPED_GRACE_S}", method="DELETE")
+        release.stop_raylog()
+        for name in (*(broker["name"] for broker in brokers), f"{release.name}-test"):  # Helm leaves a test's pod
+            release.delete_stopped(name)
         release.call("DELETE", release.cluster)
     return "Waiting until KubeRay has removed the pods and cleared Redis." if cluster or brokers else ""
 
@@ -498,6 +560,10 @@ def unsettled(release: Release) -> str:
     pending = (f"{removal.pod.name} is outdated" for removal in removals(groups))
     reason = next(obstacles(groups, None), None) or next(pending, None)
     return f"Waiting, because {reason}." if reason else ""
+
+
+def log(line: str) -> None:
+    print(line, flush=True)  # noqa: T201
 
 
 def repeat(step: Callable[[Release], str], release: Release) -> None:
@@ -512,7 +578,7 @@ def repeat(step: Callable[[Release], str], release: Release) -> None:
         if not report:
             return
         if report != last:
-            print(last := report, flush=True)  # noqa: T201
+            log(last := report)
         time.sleep(_POLL_S)
 
 

@@ -29,6 +29,11 @@ template:
             valueFrom:
               fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}
           - {name: RAY_OVERRIDE_LABELS, value: '{"raylog.io/head-zone": "$(POD_ZONE)"}'}
+          # Each version keeps Ray's state in its own namespace in Redis. KubeRay's annotation has the RayCluster's UID.
+          - name: CLUSTER_UID
+            valueFrom:
+              fieldRef: {fieldPath: "metadata.annotations['ray.io/external-storage-namespace']"}
+          - {name: RAY_external_storage_namespace, value: {{ print "$(CLUSTER_UID)-" (include "raylog.version" .) | quote }}}
         {{- with .Values.sasl.adminSecretName }}
           # The job that raylog-start submits runs in this container.
           - name: RAYLOG_ADMIN

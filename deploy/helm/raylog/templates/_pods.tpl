@@ -32,13 +32,20 @@ tolerations: {{ toJson . }}
 {{- end }}
 {{- end }}
 
+{{/* When this changes, the reconciler stops Raylog and replaces all pods together. */}}
+{{- define "raylog.version" -}}
+{{ .Chart.AppVersion }}-ray{{ .Values.image.rayVersion }}
+{{- end }}
+
 {{/*
-Annotates a group's pod template with a hash, by which the reconciler recognises outdated pods. Takes the group as YAML,
-and anything else that its pods read only when they start. The group's size is not part of the hash.
+Annotates a group's pod template with its version, and with a hash by which the reconciler recognises outdated pods.
+Takes the root context, the group as YAML, and anything else that its pods read only when they start. The group's size
+is not part of the hash.
 */}}
 {{- define "raylog.withRevision" -}}
-{{- $group := first . | fromYaml }}
-{{- $hash := list (omit $group "replicas" "minReplicas" "maxReplicas") (rest .) | toJson | sha256sum | trunc 16 }}
+{{- $group := index . 1 | fromYaml }}
+{{- $_ := set $group.template.metadata.annotations "raylog.io/version" (include "raylog.version" (first .)) }}
+{{- $hash := list (omit $group "replicas" "minReplicas" "maxReplicas") (slice . 2) | toJson | sha256sum | trunc 16 }}
 {{- $_ := set $group.template.metadata.annotations "raylog.io/revision" $hash }}
 {{- toYaml $group }}
 {{- end }}

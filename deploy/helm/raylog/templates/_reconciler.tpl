@@ -42,7 +42,8 @@ subjects:
   - {kind: ServiceAccount, name: {{ $release }}{{ .suffix }}, namespace: {{ quote .root.Release.Namespace }}}
 {{- end }}
 
-{{/* A pod's spec. Takes `root`, its account's `suffix`, the `command`, and optionally `env` and `mounts`. */}}
+{{/* A pod's spec. Takes `root`, its account's `suffix`, the `command`, and optionally `env` and `secrets`. */}}
+{{- /* `secrets` maps a volume's name to a Secret. Unlike a variable, a volume follows a Secret that changes or appears. */}}
 {{- define "raylog.reconcilerPod" -}}
 serviceAccountName: {{ .root.Release.Name }}{{ .suffix }}
 {{ include "raylog.pod" .root }}
@@ -58,8 +59,11 @@ containers:
       {{- range .env }}
       - {{ toJson . }}
       {{- end }}
-    {{- with .mounts }}
-    volumeMounts: {{ toJson . }}
+    {{- with .secrets }}
+    volumeMounts:
+      {{- range $name, $_ := . }}
+      - {name: {{ $name }}, mountPath: /etc/raylog-{{ $name }}, readOnly: true}
+      {{- end }}
     {{- end }}
     command:
       - python
@@ -67,4 +71,10 @@ containers:
       - |
         {{- .root.Files.Get "files/reconciler.py" | trim | nindent 8 }}
     args: [{{ .command }}]
+{{- with .secrets }}
+volumes:
+  {{- range $name, $secret := . }}
+  - {name: {{ $name }}, secret: {secretName: {{ quote $secret }}, optional: true}}
+  {{- end }}
+{{- end }}
 {{- end }}

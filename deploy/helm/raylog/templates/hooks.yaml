@@ -3,12 +3,8 @@ Each hook has an account of its own. A release of an earlier chart has no reconc
 pre-delete only if it is the annotation's whole value.
 */}}
 {{- $cleanup := "before-hook-creation,hook-succeeded" }}
-{{- $token := dict "name" .Release.Name "key" "auth_token" "optional" true }}
-{{- $rayAccess := list
-      (dict "name" "RAY_AUTH_MODE" "value" "token")
-      (dict "name" "RAY_AUTH_TOKEN" "valueFrom" (dict "secretKeyRef" $token)) }}
 {{- range $command, $events := dict "prepare" "pre-upgrade,pre-rollback" "delete" "pre-delete" }}
-{{- $env := ternary $rayAccess list (eq $command "delete") }}
+{{- $secrets := ternary (dict "token" $.Release.Name) dict (eq $command "delete") }}
 {{- $suffix := print "-" $command }}
 {{- $annotations := dict "helm.sh/hook" $events "helm.sh/hook-weight" "-1" "helm.sh/hook-delete-policy" $cleanup }}
 ---
@@ -30,5 +26,5 @@ spec:
         app.kubernetes.io/name: {{ $.Release.Name }}-{{ $command }}
     spec:
       restartPolicy: Never
-      {{- include "raylog.reconcilerPod" (dict "root" $ "suffix" $suffix "command" $command "env" $env) | nindent 6 }}
+      {{- include "raylog.reconcilerPod" (dict "root" $ "suffix" $suffix "command" $command "secrets" $secrets) | nindent 6 }}
 {{- end }}

@@ -29,7 +29,7 @@ spec:
   {{- toYaml $ray | nindent 2 }}
   headGroupSpec:
     {{- $config := include (print .Template.BasePath "/config.yaml") . }}
-    {{- include "raylog.withRevision" (list (include "raylog.headGroup" .) $identity $ray $config) | nindent 4 }}
+    {{- include "raylog.withRevision" (list . (include "raylog.headGroup" .) $identity $ray $config) | nindent 4 }}
   workerGroupSpecs:
     {{- $groups := list }}
     {{- range keys .Values.zones | sortAlpha }}
@@ -39,5 +39,5 @@ spec:
     {{- $groups = append $groups (dict "root" $ "zoneKey" $zoneKey "disk" $disk) }}
     {{- end }}
     {{- range $groups }}
-    - {{ include "raylog.withRevision" (list (include "raylog.brokerGroup" .) $identity $brokerRay) | indent 6 | trim }}
+    - {{ include "raylog.withRevision" (list $ (include "raylog.brokerGroup" .) $identity $brokerRay) | indent 6 | trim }}
     {{- end }}

@@ -17,11 +17,8 @@ spec:
         app.kubernetes.io/name: {{ .Release.Name }}-reconciler
     spec:
       {{- $env := list (dict "name" "POD_NAME" "valueFrom" (dict "fieldRef" (dict "fieldPath" "metadata.name"))) }}
-      {{- $mounts := list (dict "name" "redis" "mountPath" "/etc/raylog-redis" "readOnly" true) }}
-      {{- include "raylog.reconcilerPod" (dict "root" . "suffix" "-reconciler" "command" "run" "env" $env "mounts" $mounts) | nindent 6 }}
-      # Unlike a variable, a volume follows a changed password. A missing Secret must not stop rollouts.
-      volumes:
-        - {name: redis, secret: {secretName: {{ quote .Values.redis.secretName }}, optional: true}}
+      {{- $secrets := dict "redis" .Values.redis.secretName "token" .Release.Name }}
+      {{- include "raylog.reconcilerPod" (dict "root" . "suffix" "-reconciler" "command" "run" "env" $env "secrets" $secrets) | nindent 6 }}
       # Only preferred, because head.nodeSelector may allow a single zone, or nodes without one.
       affinity:
         podAntiAffinity:
@@ -34,11 +31,11 @@ spec:
                     app.kubernetes.io/name: {{ .Release.Name }}-reconciler
 {{- if .Values.networkPolicy.enabled }}
 ---
-# Lets the uninstall hook stop Raylog through Ray's job API.
+# Lets the reconciler and the uninstall hook stop Raylog through Ray's job API.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
-  {{- include "raylog.reconcilerMetadata" (list . "-delete") | nindent 2 }}
+  {{- include "raylog.reconcilerMetadata" (list . "-stop") | nindent 2 }}
 spec:
   podSelector:
     matchLabels:
@@ -48,6 +45,9 @@ spec:
     - ports:
         - port: 8265
       from:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: {{ .Release.Name }}-reconciler
         - podSelector:
             matchLabels:
               app.kubernetes.io/name: {{ .Release.Name }}-delete
