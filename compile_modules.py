@@ -46,7 +46,7 @@ _C_FLAGS = ("-O1", "-w", "-DNDEBUG", "-fPIC", "-fno-strict-overflow", "-fvisibil
 _LINK_FLAGS = ("-bundle", "-undefined", "dynamic_lookup") if sys.platform == "darwin" else ("-shared",)
 _JOBS_MAX = 8
 """Bounds the compilers' memory in a container that sees all CPUs of a large host."""
-_UNFINISHED = "the modules are not compiled yet; they are used from the next start, and 'make compile' waits for them"
+_UNFINISHED = "the modules are not compiled yet (a build in the background prepares them for the next start)"
 
 
 def main() -> int:
@@ -77,9 +77,9 @@ def _update(folder: Path, *, in_background: bool) -> None:
         if load_build(folder).recipe == recipe:
             return
     if not shutil.which(_COMPILER[0]):
-        raise UnavailableError(f"the C compiler '{_COMPILER[0]}' was not found; install gcc or clang, or set CC")
+        raise UnavailableError(f"the C compiler '{_COMPILER[0]}' was not found (install gcc or clang, or set CC)")
     if not (_HEADERS / "Python.h").exists():
-        raise UnavailableError(f"Python's headers are not in {_HEADERS}; install them (python3-dev on Debian)")
+        raise UnavailableError(f"Python's headers are not in {_HEADERS} (on Debian, install python3-dev)")
     where = " in the background" if in_background else ""
     print(f"Compiling {len(paths)} modules{where}, which takes a few minutes.", file=sys.stderr)
     if in_background:
@@ -117,7 +117,7 @@ def _recipe(paths: list[str]) -> str:
     try:
         return _digest(paths, file_hash(__file__), version("mypy"), version("kio"))
     except PackageNotFoundError as error:
-        raise UnavailableError(f"{error.name} is not installed; run 'make compile'") from error
+        raise UnavailableError(f"{error.name} is not installed") from error
 
 
 def _digest(*values: object) -> str:
@@ -138,7 +138,7 @@ def _build(paths: list[str], recipe: str) -> Manifest:
     largest_first = sorted(library.sources, key=os.path.getsize, reverse=True)
     jobs = [[*includes, "-c", source, "-o", f"{source}.o"] for source in largest_first]
     jobs += [[*_LINK_FLAGS, *forwarder.sources, "-o", f"{forwarder.name}.so"] for forwarder in forwarders]
-    with ThreadPoolExecutor(min(os.cpu_count() or 1, _JOBS_MAX)) as pool:
+    with ThreadPoolExecutor(min(os.process_cpu_count() or 1, _JOBS_MAX)) as pool:
         list(pool.map(_run_compiler, jobs))
     _run_compiler([*_LINK_FLAGS, *(f"{source}.o" for source in library.sources), "-o", name])
     return Manifest(library=name, modules=modules, sources=sources, recipe=recipe)
@@ -153,10 +153,10 @@ def _translate(paths: list[str]) -> list[Extension]:
         with contextlib.redirect_stdout(messages):
             return mypycify([*_MYPY_OPTIONS, *paths], target_dir="c", group_name="raylog", multi_file=True)
     except ImportError as error:
-        raise UnavailableError(f"mypyc cannot be imported ({error}); run 'make compile'") from error
+        raise UnavailableError(f"mypyc cannot be imported ({error})") from error
     except SystemExit as error:
         print(messages.getvalue(), end="", file=sys.stderr)
-        raise UnavailableError("mypyc rejected the sources; 'make compile' shows its errors") from error
+        raise UnavailableError("mypyc rejected the sources") from error
 
 
 def _imported_files(modules: list[str]) -> list[str]:
@@ -169,7 +169,7 @@ def _imported_files(modules: list[str]) -> list[str]:
 
 def _run_compiler(arguments: list[str]) -> None:
     if subprocess.run([*_COMPILER, *_C_FLAGS, *arguments], check=False).returncode:
-        raise UnavailableError("the C compiler failed; 'make compile' shows its errors")
+        raise UnavailableError("the C compiler failed")
 
 
 def _publish(folder: Path, manifest: Manifest) -> None:

@@ -15,6 +15,8 @@ from pathlib import Path
 from types import ModuleType
 from typing import Final, NamedTuple
 
+from raylog.version import is_checkout
+
 ROOT: Final = Path(__file__).parents[1]
 """The checkout, or site-packages."""
 _ABI: Final = EXTENSION_SUFFIXES[0].split(".")[1]
@@ -22,10 +24,12 @@ WHEEL_FOLDER: Final = Path("raylog", "binaries", _ABI)
 CHECKOUT_FOLDER: Final = Path(".cache", "compiled", _ABI)
 MANIFEST: Final = "manifest.json"
 _LIBRARY_MODULE: Final = "raylog__mypyc"
+_MAKE: Final = "'make compile'"
+_REINSTALL: Final = "'pip install -v --force-reinstall --no-deps --no-cache-dir SOURCE' with Raylog's folder or Git URL"
 
 
 class UnavailableError(Exception):
-    """The modules cannot be compiled, or their binaries cannot be used. The message gives the reason and the remedy."""
+    """The modules cannot be compiled, or their binaries cannot be used. The message gives the reason."""
 
 
 class Manifest(NamedTuple):
@@ -56,11 +60,7 @@ def load_build(folder: Path) -> Manifest:
     UnavailableError if the build is missing, has failed, cannot be loaded or does not match the current source
     files."""
     if not os.path.exists(folder / MANIFEST):
-        raise UnavailableError(
-            "no modules were compiled for this Python; run 'make compile' in a checkout, or "
-            "'HATCH_BUILD_HOOKS_ENABLE=1 pip install --force-reinstall --no-deps --no-cache-dir SOURCE' with Raylog's "
-            "folder or Git URL"
-        )
+        raise UnavailableError("no modules were compiled for this Python")
     try:
         fields = json.loads((folder / MANIFEST).read_bytes())
         if "failure" in fields:
@@ -68,12 +68,12 @@ def load_build(folder: Path) -> Manifest:
         manifest = Manifest(**fields)
         for path, expected in manifest.sources.items():
             if file_hash(f"{ROOT}/{path}") != expected:
-                raise UnavailableError(f"{path} has changed since the build; run 'make compile' or reinstall")
+                raise UnavailableError(f"{path} has changed since the build")
         for module in manifest.modules:
             os.stat(f"{folder}/{module}.so")
         _load_library(folder / manifest.library)
     except (OSError, ImportError, ValueError, TypeError) as error:
-        raise UnavailableError(f"the build cannot be loaded ({error}); run 'make compile' or reinstall") from error
+        raise UnavailableError(f"the build cannot be loaded ({error})") from error
     return manifest
 
 
@@ -113,9 +113,9 @@ class _Finder:
         try:
             self.binaries = {module: f"{folder}/{module}.so" for module in load_build(folder).modules}
         except UnavailableError as error:
+            self.fallback_reason = f"{error}; to compile, run {_MAKE if is_checkout() else _REINSTALL}"
             if mode == "required":
-                raise SystemExit(f"RAYLOG_COMPILED is 'required', but {error}.") from None
-            self.fallback_reason = str(error)
+                raise SystemExit(f"RAYLOG_COMPILED is 'required', but {self.fallback_reason}.") from None
         else:
             sys.meta_path.insert(0, self)
 

@@ -35,9 +35,7 @@ def hook() -> dict[str, Any]:
 
 @pytest.mark.variant
 def test_their_tests_pass(hook: dict[str, Any], tmp_path: Path) -> None:
-    wheel = build(
-        tmp_path, HATCH_BUILD_HOOKS_ENABLE="1", RAYLOG_COMPILED="required", UV_CONSTRAINT=str(ROOT / "constraints.txt")
-    )
+    wheel = build(tmp_path, RAYLOG_COMPILED="required")
     unpacked = {"PYTHONPATH": str(tmp_path / "wheel"), "RAYLOG_COMPILED": "required"}
     zipfile.ZipFile(wheel).extractall(tmp_path / "wheel")
     place = tmp_path / "place"  # without the sources, which would go first

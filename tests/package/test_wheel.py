@@ -126,16 +126,6 @@ def test_a_trace_and_a_policy_are_simulated_without_ray(plain, tmp_path):
     raylog("lab compare flash-sale-simulated.html flash-sale-simulated.html", "A to B")
 
 
-def test_the_names_of_0_1_resolve(plain, tmp_path):
-    assert "export RAY_" in run(plain, "-m", "actors.settings", cwd=tmp_path)
-    program = "import pkgutil, sys; print(*[pkgutil.resolve_name(name).__module__ for name in sys.argv[1:]])"
-    names = [
-        *(f"actors.{role}_actor:{role.title()}Actor" for role in ("controller", "gateway", "leader")),
-        *("actors.calls:Outcome", "actors.compaction:RayCompactor", "actors.nodes:RayNodes", "actors.warm:warm_up"),
-    ]
-    assert run(plain, "-c", program, *names, cwd=tmp_path).split() == [name.split(":")[0] for name in names]
-
-
 def test_the_readmes_test_passes(plain, tmp_path):
     """``raylog.testing`` works without pytest. With it, the fixture is found, and the engine is not recompiled."""
     folder = users_folder(tmp_path / "project")

@@ -15,7 +15,9 @@ _NOT_INHERITED = ("PYTHONPATH", "PYTHONDONTWRITEBYTECODE", "VIRTUAL_ENV", "PIP_C
 
 
 def environment(**variables: str) -> dict[str, str]:
-    return {name: value for name, value in os.environ.items() if name not in _NOT_INHERITED} | variables
+    """Return a program's environment. Compiling takes minutes, so a build does so only if the test asks for it."""
+    inherited = {name: value for name, value in os.environ.items() if name not in _NOT_INHERITED}
+    return inherited | {"RAYLOG_COMPILED": "0"} | variables
 
 
 def run(*command: str | Path, cwd: Path, **variables: str) -> str:
