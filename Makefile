@@ -1,8 +1,6 @@
-# Every target does its own set-up, and assumes only a supported Python, make and the package registries.
-# PYTHON=... chooses the interpreter, and VENV=... the folder of the virtual environment. This file must work with macOS's make 3.81.
-
-# The versions for which Ray and the other locked packages have wheels, oldest first. pyproject.toml has the same range.
-PYTHONS := 3.11 3.12 3.13 3.14
+# Every target does its own set-up, and assumes only some Python 3, make and the package registries. uv finds or downloads
+# the Python in .python-version. PYTHON=... names an interpreter instead, and VENV=... the folder of the virtual environment.
+# This file must work with macOS's make 3.81.
 
 # Only the command line sets NAME: WSL has the host name in an environment variable of that name.
 NAME   :=
@@ -18,30 +16,22 @@ SCHEMA := $(VENV)/.registry-ready
 MYPYC  := $(VENV)/.mypyc-ready
 WHEELS := $(VENV)/.package-ready
 
-CONDA_PYTHON := $(lastword $(PYTHONS))
-CONDA        := .cache/conda-python-$(CONDA_PYTHON)
-
-# The locked versions. make test-oldest-ray and test-newest-ray use copies with the ends of pyproject.toml's range of Ray.
-CONSTRAINTS := constraints.txt
-RAY_oldest  := 2.57.0
-RAY_newest  := 2.61.0
-
 # Some machines disable bytecode caching, which would make every Ray and test process recompile its imports.
 export PYTHONDONTWRITEBYTECODE :=
 
 # uv takes seconds where pip takes minutes. It does not read pip's settings, so pip is the fallback.
 INSTALL = install() { \
-  $(BIN)/uv pip install --quiet --python $(BIN)/python --constraint $(CONSTRAINTS) --editable "$$1" \
-  || $(BIN)/python -m pip install --quiet --disable-pip-version-check --constraint $(CONSTRAINTS) --editable "$$1"; }; install
+  $(BIN)/uv pip install --quiet --python $(BIN)/python --constraint constraints.txt --editable "$$1" \
+  || $(BIN)/python -m pip install --quiet --disable-pip-version-check --constraint constraints.txt --editable "$$1"; }; install
 
-.PHONY: FORCE help serve compile quick test test-compiled test-conda test-oldest-ray test-newest-ray test-long check release-check ci-steps test-cluster test-company test-mirror test-nfs test-arm test-hosts test-emulators model sim differential test-kafka mutations mutation-seeds lint docs format test-package test-released test-containers test-kubernetes test-examples test-console picture bench chaos soak interop schemas minio emulators sdist wheels image setup clean
+.PHONY: FORCE help serve compile quick test test-compiled test-long check release-check ci-steps test-cluster test-company test-mirror test-nfs test-arm test-hosts test-emulators model sim differential test-kafka mutations mutation-seeds lint docs format test-package test-released test-containers test-kubernetes test-examples test-console picture bench chaos soak interop schemas minio emulators sdist wheels image setup clean
 .DEFAULT_GOAL := help
 
 $(VENV)/pyvenv.cfg: FORCE
-	@sh make_venv.sh '$(VENV)' '$(PYTHONS)' "$(PYTHON)"
+	@sh make_venv.sh '$(VENV)' "$(PYTHON)"
 
-$(SERVE): $(VENV)/pyvenv.cfg pyproject.toml $(CONSTRAINTS)
-	-$(BIN)/python -m pip install --quiet --disable-pip-version-check --constraint $(CONSTRAINTS) uv
+$(SERVE): $(VENV)/pyvenv.cfg pyproject.toml constraints.txt
+	-$(BIN)/python -m pip install --quiet --disable-pip-version-check --constraint constraints.txt uv
 	@$(INSTALL) .
 	@touch $@
 
@@ -78,14 +68,6 @@ $(MYPYC): $(SERVE)
 	@$(INSTALL) '.[compile]'
 	@touch $@
 
-$(CONDA)/bin/python:
-	@command -v micromamba >/dev/null || { echo "make test-conda needs micromamba: install it, or run make test PYTHON=... with a Python of conda-forge." >&2; exit 1; }
-	micromamba create --quiet --yes --prefix $(abspath $(CONDA)) --override-channels --channel conda-forge python=$(CONDA_PYTHON)
-
-.cache/%-ray/constraints.txt: constraints.txt pyproject.toml
-	@mkdir -p $(@D)
-	sed 's/^ray==.*/ray==$(RAY_$*)/' $< > $@
-
 # The tests of a file share clusters, so one process runs them in order. Long files come first. Clusters often wait,
 # so there is one more process than there are CPUs.
 WORKERS = -n $$(($$(getconf _NPROCESSORS_ONLN) + 1)) --dist loadfile --no-loadscope-reorder
@@ -102,11 +84,6 @@ COMPILED_TESTS := tests/cluster/test_serve.py $(patsubst %,tests/wire/test_%.py,
   tests/unit/gateway/fetch/test_fetch.py tests/unit/gateway/zone_cache/test_shared_cache.py \
   $(patsubst %,tests/unit/storage/wals/test_%.py,commits crashes fencing recovery)
 
-# These tests cover Ray's private API, an embedded Ray, a plain one, and a cluster of several nodes.
-RAY_TESTS := tests/unit/actors/test_ray_internals.py tests/cluster/test_serve.py tests/cluster/test_plain_ray.py \
-  tests/cluster/test_redis_state.py \
-  tests/cluster/test_nodes.py::test_a_killed_node_costs_no_acknowledged_record_and_comes_back_as_it_was
-
 ##@ Run
 
 serve: $(if $(filter --registry,$(ARGS)),$(SCHEMA),$(SERVE)) ## Serve Kafka on 127.0.0.1:9092, with ./raylog-data as the bucket
@@ -119,7 +96,7 @@ compile: $(MYPYC) ## Compile the modules on the path of record batches, if they 
 setup: $(READY) ## Create the virtual environment with the locked versions
 
 clean: ## Remove the virtual environment and caches
-	rm -rf $(VENV) .cache/compiled .cache/conda-python-* .cache/*-ray .mypy_cache .ruff_cache .pytest_cache .import_linter_cache
+	rm -rf $(VENV) .cache/compiled .mypy_cache .ruff_cache .pytest_cache .import_linter_cache
 
 help: ## Show this list
 	@awk -F ':.*## ' '/^##@/ { print "\n" substr($$0, 5) } /^[a-z0-9-]+:.*## / { printf "  %-17s%s\n", $$1, $$2 }' Makefile
@@ -164,15 +141,6 @@ release-check: $(DEPLOY) $(NODE) $(DOCS) $(WHEELS) ## Run the release gate, whic
 ci-steps: $(DEPLOY) $(NODE) ## Run steps of continuous integration, which .ci/run --list shows: ARGS="'interop/*'"
 	.ci/install-tools
 	PATH="$$PATH:$(abspath .cache/conda/bin)" $(BIN)/python -m tests.ci $(ARGS)
-
-test-conda: $(CONDA)/bin/python ## Run make test on conda-forge's newest supported Python, or on CONDA_PYTHON=3.12
-	$(MAKE) test PYTHON=$(CONDA)/bin/python VENV=$(CONDA)-venv
-
-test-oldest-ray: ## Test the oldest supported Ray in a separate environment; FILES=... selects other tests
-test-newest-ray: ## Test the newest supported Ray in the same way
-test-oldest-ray test-newest-ray: test-%-ray: .cache/%-ray/constraints.txt
-	$(MAKE) $(<D)/venv/$(notdir $(DEPLOY)) VENV=$(<D)/venv CONSTRAINTS=$<
-	$(<D)/venv/bin/python -m pytest $(or $(FILES),$(RAY_TESTS)) $(ARGS)
 
 test-cluster: $(READY) ## Test kills, drains, scaling and restores on real Ray clusters; FILES=... selects some
 	$(BIN)/python -m pytest $(or $(FILES),tests/cluster --ignore=tests/cluster/test_serve.py) $(ARGS)
@@ -247,7 +215,7 @@ DIST  := build/dist
 IMAGE := raylog
 TAG   :=
 # Runs a locked tool without the tests' dependencies, which a machine that only builds does not need.
-TOOL = $(BIN)/uv tool run --quiet --python $(BIN)/python --constraints $(CONSTRAINTS)
+TOOL = $(BIN)/uv tool run --quiet --python $(BIN)/python --constraints constraints.txt
 
 sdist: $(SERVE) ## Build the source archive into build/dist; TAG=v1.2.3 also checks its version
 	rm -f $(DIST)/raylog-*.tar.gz $(DIST)/raylog-*.whl
@@ -255,7 +223,7 @@ sdist: $(SERVE) ## Build the source archive into build/dist; TAG=v1.2.3 also che
 	@[ -z '$(TAG)' ] || [ -f '$(DIST)/raylog-$(TAG:v%=%).tar.gz' ] || { echo "The archive does not have the version of $(TAG): build an unmodified checkout of that tag, whose number must match raylog/version.py." >&2; exit 1; }
 	$(TOOL) twine check --strict $(DIST)/*.tar.gz
 
-wheels: sdist ## Build compiled wheels for PyPI from that archive, for each supported Python (needs Docker on Linux)
+wheels: sdist ## Build this platform's compiled wheel for PyPI from that archive (needs Docker on Linux)
 	$(TOOL) cibuildwheel --config-file '$(CURDIR)/.ci/cibuildwheel.toml' --output-dir $(DIST) $(ARGS) $(DIST)/*.tar.gz
 	$(TOOL) twine check --strict $(DIST)/*.whl
 

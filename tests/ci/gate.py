@@ -14,7 +14,7 @@ from dataclasses import replace
 from raylog.version import RELEASE
 from tests.ci.report import has_passed, listing, summary
 from tests.ci.runner import Runner
-from tests.ci.steps import RELEASES, SEED, Lane, Step, ci_steps, select, simulation
+from tests.ci.steps import SEED, Lane, Step, ci_steps, select, simulation
 from tests.ci.tree import ROOT, git, working_tree
 
 _MINUTES_MAX = 100
@@ -25,11 +25,11 @@ _SHARED_WITH_CI = (
     "test-containers",
     "test-released",
     "test-package/builds",
+    "test-package/make_venv",
     "test-package/wheel",
     "test-cluster/offline",
     "test-cluster/nodes",
-    f"test-cluster/upgrade/{RELEASES[0]}",
-    f"test-cluster/upgrade/{RELEASES[-1]}",
+    "test-cluster/upgrade",
     "chaos/kills",
     "chaos/zones-object",
     "interop/java_clients",

@@ -5,8 +5,6 @@ file is a new step.
 """
 
 import functools
-import re
-import sys
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum
@@ -17,7 +15,7 @@ from random import Random
 from tests.ci.tree import ROOT, first_seed
 
 RELEASES = ("e163bbd", "3734e0ec", "a3b1765c", "64f3411d", "ecb4b499", "f05950d1", "87bd816f", "ced7c9f3")
-"""The released commits, from which a cluster can be upgraded, oldest first. ``.ci/run`` reads this line."""
+"""The released commits, oldest first. ``.ci/run`` reads this line."""
 SLOWDOWN = 2
 """A step takes up to this multiple of its expected duration on two 2 GHz cores."""
 
@@ -31,19 +29,16 @@ _DIRECTED_SEEDS_PER_STEP = 20
 _SPARE_SEEDS = 50
 """The seeds that each process may search beyond the few that each mutation has of its own."""
 _LONG_SHARES = 10
-_SMOKE_TESTS = ("tests/cluster/test_serve.py", "tests/wire/test_confluent.py", "tests/unit/model")
-"""For the versions of Python between the oldest and the newest."""
 _FREQUENT = (
     "test-long/",
     "test-compiled",
     "test-containers",
+    "test-package/make_venv",
     "test-package/wheel",
     "test-hosts/one-fault",
     "test-kafka",
 )
 """Every second rotating step is one of these."""
-_SHORT_TESTS = ("test", "test-conda")
-"""``.ci/run`` always takes one of these, so the other does not rotate."""
 _HOST_PATIENCE = "--patience=4"
 """A CI machine's speed is unknown, so writes may wait longer than tests/hosts/faults.py allows."""
 _LONG_CUT = "tests/hosts/test_gcs_guard.py::test_no_node_exits_after_a_long_cut_from_everything"
@@ -58,9 +53,6 @@ _SECONDS = {
     "lint": 60,
     "docs": 20,
     "test": 140,
-    "test-conda": 130,
-    "test-oldest-ray": 150,
-    "test-newest-ray": 150,
     "test-long": 130,
     "test-long/others": 1300,
     "test-long/seeds": 400,
@@ -94,10 +86,7 @@ _SECONDS = {
     "test-cluster/tables": 150,
     "test-cluster/task_residue": 150,
     "test-cluster/independence": 180,
-    "test-cluster/upgrade": 150,
-    "test-cluster/upgrade/87bd816f": 300,
-    "test-cluster/upgrade_backlog": 150,
-    "test-cluster/rollback": 210,
+    "test-cluster/upgrade": 240,
     "test-hosts/one-fault": 160,
     "test-hosts/long-cut": 480,
     "test-emulators": 60,
@@ -106,6 +95,8 @@ _SECONDS = {
     "test-nfs": 180,
     "test-released": 120,
     "test-package": 40,
+    "test-package/make_venv": 60,
+    "test-package/pip_compiles": 90,
     "test-package/wheel": 260,
     "test-package/cluster_file": 300,
     "test-package/compiled_modules": 240,
@@ -179,18 +170,13 @@ def rotating_steps(tree: str, always: Sequence[Step]) -> list[Step]:
     """Return the steps that follow ``always`` for as long as there is time, in an order that the tree's hash picks."""
     rng, done = Random(tree), {step.name for step in always}
     arguments = (f"--turn={rng.randrange(10**6)}", _HOST_PATIENCE)
-    steps = [step for step in ci_steps() if step.name not in {*done, *_SHORT_TESTS}]
+    steps = [step for step in ci_steps() if step.name not in done]
     steps.append(Step(name="test-hosts/one-fault", lane=Lane.CLUSTERS, arguments=arguments))
     steps.append(Step(name="test-hosts/long-cut", lane=Lane.CLUSTERS, arguments=(_LONG_CUT,)))
     rng.shuffle(steps)
     frequent = [step for step in steps if step.name.startswith(_FREQUENT)]
     pairs = zip_longest(frequent, (step for step in steps if step not in frequent))
     return [replace(step, lane=Lane.ALONE) for pair in pairs for step in pair if step]
-
-
-def supported_pythons() -> list[str]:
-    versions: list[str] = re.findall(r"^PYTHONS := (.+)", (ROOT / "Makefile").read_text(), re.MULTILINE)
-    return versions[0].split()
 
 
 def _fast_steps() -> Iterator[Step]:
@@ -205,11 +191,6 @@ def _fast_steps() -> Iterator[Step]:
     yield Step(name="test-released", lane=Lane.ALONE)
     tools = ("helm", "docker-compose", "weed", "wget", "promtool", "actionlint")
     yield Step(name="test-containers", lane=Lane.ALONE, tools=tools)
-    yield (newest := Step(name="test-conda", lane=Lane.ALONE, tools=("micromamba",)))
-    for index, version in enumerate(supported_pythons()[:-1]):
-        if version != f"{sys.version_info.major}.{sys.version_info.minor}":  # the other steps run on this one
-            variables, tests = (f"CONDA_PYTHON={version}",), _SMOKE_TESTS if index else ()
-            yield replace(newest, name=f"test-conda/{version}", variables=variables, arguments=tests)
 
 
 def _computing_steps() -> Iterator[Step]:
@@ -245,12 +226,8 @@ def _chaos(name: str, variables: tuple[str, ...], *arguments: str) -> Step:
 
 def _cluster_steps() -> Iterator[Step]:
     for step in _step_per_file("test-cluster", "tests/cluster"):
-        if step.name == "test-cluster/upgrade":
-            yield from (replace(step, name=f"{step.name}/{commit}", arguments=("-k", commit)) for commit in RELEASES)
-        elif step.name != "test-cluster/serve":  # make test has it
+        if step.name != "test-cluster/serve":  # make test has it
             yield step
-    yield Step(name="test-oldest-ray", lane=Lane.CLUSTERS)
-    yield Step(name="test-newest-ray", lane=Lane.CLUSTERS)
     yield from _step_per_file("test-package", "tests/package")
 
 

@@ -2,7 +2,6 @@
 
 import re
 import subprocess
-import sys
 import tomllib
 
 import pytest
@@ -10,12 +9,12 @@ import pytest
 from tests.ci.gate import gate_steps
 from tests.ci.report import has_passed
 from tests.ci.runner import Result, Status
-from tests.ci.steps import RELEASES, ROOT, Lane, ci_steps, rotating_steps, select, supported_pythons
+from tests.ci.steps import ROOT, Lane, ci_steps, rotating_steps, select
 from tests.ci.tree import git, working_tree
 
 STEPS = ci_steps()
 NAMED_IN_CI = re.findall(r'^always="(.+)"', (ROOT / ".ci/run").read_text(), re.M)[0].split()
-ALWAYS = select(STEPS, [*NAMED_IN_CI, "test-conda", f"test-cluster/upgrade/{RELEASES[-1]}"])
+ALWAYS = select(STEPS, [*NAMED_IN_CI, "test-cluster/upgrade"])
 BY_HAND = {
     "test-hosts": "tests/hosts",
     "test-kubernetes": "tests/kubernetes",
@@ -54,13 +53,6 @@ def test_every_test_file_is_run_by_a_step():
     ]
     files = (file for file in (ROOT / "tests").rglob("test_*.py") if "node_modules" not in file.parts)
     assert [file for file in files if {file, *file.parents}.isdisjoint(paths)] == []
-
-
-def test_every_release_and_every_python_has_a_step():
-    assert [step.arguments[-1] for step in select(STEPS, ["test-cluster/upgrade/*"])] == list(RELEASES)
-    *older, newest = supported_pythons()
-    named = {step.name.removeprefix("test-conda/") for step in select(STEPS, ["test-conda/*"])}
-    assert {*named, "{}.{}".format(*sys.version_info), newest} == {*older, newest}
 
 
 def test_every_rotating_step_comes_early_for_some_tree():
