@@ -110,7 +110,7 @@ def keep_for_leader(setup: RoleSetup, leader_id: LeaderId) -> None:
 
 
 def _has_listener(path: Path) -> bool:
-    """A socket's file outlives a killed process, and before Python 3.13 also a closed server."""
+    """A socket's file outlives a killed process."""
     with suppress(OSError), socket.socket(socket.AF_UNIX) as probe:
         probe.setblocking(False)
         with suppress(BlockingIOError):  # its backlog is full

@@ -16,11 +16,8 @@ import pytest
 import typer
 from hypothesis import is_hypothesis_test, settings
 
-from tests.harness.ast_guard import guard_ast_parse
 from tests.harness.python_gc import gc_paused
 from tests.harness.unexpected import raise_unexpected
-
-guard_ast_parse()
 
 settings.register_profile("raylog", deadline=None, derandomize=True)
 settings.load_profile("raylog")

@@ -54,9 +54,7 @@ def imitate(name: str, set_attribute: Callable[..., None], delete_attribute: Cal
         for attribute in attributes:
             if hasattr(module, attribute):
                 delete_attribute(module, attribute)
-    if name == "macos" and hasattr(
-        os, "process_cpu_count"
-    ):  # Python 3.13 builds it on sched_getaffinity, if that exists
+    if name == "macos":  # process_cpu_count is built on sched_getaffinity, if that exists
         set_attribute(os, "process_cpu_count", os.cpu_count)
     if name == "macos" and not hasattr(fcntl, "F_FULLFSYNC"):
         real_fcntl, real_fsync = fcntl.fcntl, os.fsync

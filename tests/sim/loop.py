@@ -287,7 +287,7 @@ class SimLoop(VirtualLoop):
         owner = _OWNER.get()
         error = details.get("exception")
         if details["message"].endswith("exception in shielded future") and is_expected(details["exception"]):
-            return  # The waiter was cancelled, which only Python 3.14 reports.
+            return  # The waiter was cancelled.
         text = f"{owner.name if owner else 'world'}: {details['message']}: {error!r}"
         self.errors.append(text)
         self._trace.event("unhandled", text)

@@ -360,9 +360,7 @@ class WritableWatch:
 
 def usable_cpus() -> int:
     """Return the number of CPUs that this process may run on."""
-    if hasattr(os, "sched_getaffinity"):
-        return len(_os.sched_getaffinity(0))
-    return os.cpu_count() or 1
+    return os.process_cpu_count() or 1
 
 
 def cpu_model() -> str:

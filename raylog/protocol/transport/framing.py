@@ -74,7 +74,6 @@ class FrameProtocol(asyncio.BufferedProtocol):
         self._max_frame_bytes = max_frame_bytes
         self._transport: asyncio.Transport | None = None
         self._socket: Any = None
-        self._cached_loop: asyncio.AbstractEventLoop | None = None
         self._small = bytearray(_RECEIVE_BYTES_MIN)
         self._small_view = memoryview(self._small)
         self._end = 0
@@ -352,10 +351,7 @@ class FrameProtocol(asyncio.BufferedProtocol):
 
     @property
     def _loop(self) -> asyncio.AbstractEventLoop:
-        """The running event loop, cached because looking it up takes a system call before Python 3.12."""
-        if self._cached_loop is None:
-            self._cached_loop = asyncio.get_running_loop()
-        return self._cached_loop
+        return asyncio.get_running_loop()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)

@@ -14,8 +14,7 @@ from tests.unit.leader.fakes import FakeController, GatedStore
 
 
 def pytest_asyncio_loop_factories() -> dict[str, Callable[[], asyncio.AbstractEventLoop]]:
-    """As leaders run. (asyncio's own loop of Python 3.11 also leaks a connection that a server accepts while it
-    closes.)"""
+    """As leaders run."""
     return {"uvloop": uvloop.new_event_loop}
 
 

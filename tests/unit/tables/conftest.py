@@ -1,4 +1,4 @@
-"""Catalogs that are closed after the test. Python 3.13 warns about an unclosed SQLite connection."""
+"""Catalogs that are closed after the test. Python warns about an unclosed SQLite connection."""
 
 from contextlib import ExitStack
 

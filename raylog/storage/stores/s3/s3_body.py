@@ -119,7 +119,7 @@ class _BodyFile(BytesIO):
         """Do nothing, to avoid a spurious error after an abandoned download.
 
         Python may finalise this file while a memoryview of it still exists. ``BytesIO.close`` would then raise
-        BufferError, which Python 3.13 reports.
+        BufferError, which Python reports.
         """
 
 
