@@ -6,9 +6,9 @@
 # identity the role in deploy/azure/bucket-role.json on the container. The identity provides the credentials, so this
 # file contains no keys. Clients connect to the nodes' private addresses, from inside the virtual network.
 #
-# Install these packages where you run `ray up`. Keep the constraints, because Ray's provider does not work with the
-# newest Azure SDK:
-#   pip install --constraint constraints.txt '.[cluster,azure]' azure-mgmt-compute azure-mgmt-network azure-mgmt-resource msrestazure
+# Install these packages where you run `ray up`. Keep the constraints, because new releases of the Azure SDK can break
+# Ray's provider:
+#   pip install --constraint constraints.txt '.[cluster,azure]' azure-common azure-mgmt-compute azure-mgmt-network azure-mgmt-resource azure-mgmt-resource-deployments msrestazure
 #
 # Ray creates the resource group and gives the identity the Contributor role on it, so that the head node can launch
 # brokers. Keep the storage account in a different group for that reason. Ray deletes a node's disks with the node, so
@@ -96,7 +96,7 @@ setup_commands: []
 head_setup_commands:
   - >-
     sh ~/raylog-upload/deploy/setup_node.sh head cluster,azure,registry,tables
-    azure-mgmt-compute azure-mgmt-network azure-mgmt-resource msrestazure
+    azure-common azure-mgmt-compute azure-mgmt-network azure-mgmt-resource azure-mgmt-resource-deployments msrestazure
 worker_setup_commands:
   - sh ~/raylog/deploy/setup_node.sh worker cluster,azure,registry,tables
 
