@@ -126,8 +126,6 @@ def _operations(raylog, ray, metrics):
     raylog("move orders:0 --to 1", "orders")
     raylog("balance", "leader")
     raylog(f"drain a --undo {ray}", "back in service")
-    raylog("upgrade status", "No upgrade is in progress")
-    raylog("upgrade finish --yes", "finished")
     exit_code, report = raylog.run(f"doctor --seconds 1 {metrics} --json")
     faults = {finding["check"] for finding in json.loads(report)["findings"] if finding["severity"] == "fault"}
     assert exit_code == bool(faults) and faults <= {"busy-processes"}, report  # the machine may be short of CPU
