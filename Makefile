@@ -151,7 +151,7 @@ test-hosts: $(NODE) ## Test network faults between hosts in Linux namespaces (ne
 test-nfs: $(READY) ## Test the file WAL, a directory bucket and the relay on Linux's NFS, in a guest (needs Debian 12)
 	$(BIN)/python -m tests.nfs $(FILES) $(ARGS)
 
-test-arm: $(READY) ## Test formats, codecs, the file WAL and raylog serve on emulated 64-bit Arm (needs Debian 12)
+test-arm: $(READY) ## Test formats, codecs, the file WAL and raylog serve on emulated 64-bit Arm (needs Debian 12, micromamba)
 	$(BIN)/python -m tests.arm $(FILES) $(ARGS)
 
 test-emulators: emulators ## Test buckets and tables on emulators of Google Cloud Storage and Azure

@@ -1,4 +1,4 @@
-"""Provides Debian's Python for 64-bit Arm, with the locked aarch64 wheels, as a command that runs under qemu-user.
+"""Provides conda-forge's Python for 64-bit Arm, with the locked aarch64 wheels, as a command that runs under qemu-user.
 
 The emulator translates instructions and system calls for the host's kernel. It keeps the host's memory ordering and
 page size, and its speed means nothing. Packages are only unpacked, so the host needs neither root nor a binfmt handler.
@@ -12,6 +12,7 @@ import shlex
 import shutil
 import subprocess
 import sys
+import sysconfig
 from pathlib import Path
 
 from tests.ci.tree import ROOT
@@ -20,13 +21,15 @@ _TOOLS = ROOT / ".cache/arm"
 _STAMP = _TOOLS / "inputs.sha256"
 _QEMU = _TOOLS / "qemu-aarch64-static"
 _SYSTEM = _TOOLS / "system"
-_PYTHON = _SYSTEM / "usr/bin/python"
-_SITE = _SYSTEM / "usr/lib/python3/dist-packages"
+_PYTHON_VERSION = sysconfig.get_python_version()
+_PREFIX = _TOOLS / "python"
+_PYTHON = _PREFIX / "bin/python"
+_SITE = _PREFIX / f"lib/python{_PYTHON_VERSION}/site-packages"
 
 _CPU = "neoverse-n1"
 """The core of AWS's Graviton2 and Ampere's Altra."""
-_PYTHON_VERSION, _WHEEL_PLATFORM = "3.11", "aarch64-manylinux_2_36"
-"""Debian 12's Python and C library."""
+_WHEEL_PLATFORM = "aarch64-manylinux_2_36"
+"""Debian 12's C library."""
 _TEST_PACKAGES = ("hypothesis", "pytest", "pytest-asyncio", "pytest-timeout")
 _RAY_PROGRAMS = ("gcs/gcs_server", "raylet/raylet")
 _APT_SOURCES = (Path("/etc/apt/sources.list.d/debian.sources"), Path("/etc/apt/sources.list"))
@@ -42,9 +45,11 @@ def missing() -> str:
     """Return why this machine cannot run the emulator, with the remedy, or an empty string."""
     is_debian = shutil.which("apt-get") and platform.freedesktop_os_release().get("VERSION_CODENAME") == "bookworm"
     if platform.machine() != "x86_64" or not is_debian:
-        return "The Arm tests emulate Debian's Python: run them on Debian 12 for x86-64, or run make test on Arm."
+        return "The Arm tests use Debian's emulator: run them on Debian 12 for x86-64, or run make test on Arm."
     if not any(sources.exists() for sources in _APT_SOURCES):
         return f"The Arm tests download Debian's packages: name Debian's archive in {_APT_SOURCES[0]}."
+    if not shutil.which("micromamba"):
+        return "The Arm tests take their Python from conda-forge: install micromamba."
     return "" if _UV.exists() else f"The Arm tests install wheels with uv: run '{sys.executable} -m pip install uv'."
 
 
@@ -66,6 +71,7 @@ def _install() -> None:
     print(f"Unpacking the emulator, and Python and the locked wheels for Arm, into {_TOOLS}.", flush=True)
     shutil.rmtree(_TOOLS, ignore_errors=True)
     _unpack_debian_packages()
+    _install_python()
     _install_wheels()
     _write_launcher(_PYTHON, _PYTHON.with_name(f"python{_PYTHON_VERSION}"))
     for program in (_SITE / "ray/core/src/ray" / name for name in _RAY_PROGRAMS):
@@ -96,7 +102,7 @@ def _unpack_debian_packages() -> None:
     for step in (
         ("update", "--error-on=any"),
         ("download", "qemu-user-static:amd64"),
-        ("install", "--download-only", f"python{_PYTHON_VERSION}", "libstdc++6"),
+        ("install", "--download-only", "libstdc++6"),
     ):
         _download("Debian's packages", ["apt-get", "-qq", "--config-file", state / "apt.conf", *step], state)
     for downloads, target in ((state, state), (state / "archives", _SYSTEM)):
@@ -104,6 +110,13 @@ def _unpack_debian_packages() -> None:
             subprocess.run(["dpkg-deb", "--extract", package, target], check=True)
     (state / "usr/bin" / _QEMU.name).rename(_QEMU)
     shutil.rmtree(state)
+
+
+def _install_python() -> None:
+    command: list[str | Path] = ["micromamba", "create", "--quiet", "--yes", "--no-pyc", "--prefix", _PREFIX]
+    command += ["--platform", "linux-aarch64", "--override-channels", "--channel", "conda-forge"]
+    _download("Python for Arm", [*command, f"python={_PYTHON_VERSION}"], ROOT)
+    _PYTHON.unlink()  # a link, which the launcher replaces
 
 
 def _install_wheels() -> None:
