@@ -7,6 +7,6 @@
 name: raylog
 compute_config: raylog
 image_uri: registry.example.com/raylog-anyscale:0.7.0
-ray_version: 2.60.0
+ray_version: 2.61.0
 entrypoint: raylog serve --address auto --store s3://my-raylog-bucket/raylog --listen 0.0.0.0:9094 --metrics 0.0.0.0:9404
 max_retries: 1000000
