@@ -4,11 +4,11 @@ The GCS reads the token once, but each new process reads it from a file. A repla
 restarts of roles on the head, and keep new nodes from joining. The head has three copies in ``~/.ray``:
 
 - ``uploaded_token`` is where the cluster file puts the operator's token.
-- ``auth_token`` is Ray's default, which commands read and new workers receive. The cluster files of 0.5 and earlier
-  upload to it directly.
+- ``auth_token`` is Ray's default, which commands read and new workers receive. ``ray up`` also overwrites it with
+  the operator's token.
 - ``cluster_token`` is never uploaded, and overrides the other two.
 
-deploy/setup_node.sh runs this file before Raylog is installed, so it imports only the standard library.
+deploy/setup_node.sh runs this file with the system's Python, so it needs only the standard library of Python 3.10.
 """
 
 import os

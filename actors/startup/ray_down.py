@@ -4,10 +4,14 @@ With that provider, ``ray down`` stops Ray only on the head, and the workers kee
 return. The head's supervisor therefore lingers after ``ray stop``. Unless a new head starts on the machine within a
 minute, as it does during ``ray up``, it stops Ray on the workers over SSH. If the head is killed, shuts down or loses
 power, the workers keep running.
+
+Run as a module with a cluster file, this stops Ray on the workers of any provider, as deploy/setup_node.sh does before
+the head starts with another release.
 """
 
 import logging
 import subprocess
+import sys
 from collections.abc import Callable, Mapping, Sequence, Set
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -79,6 +83,15 @@ def heads() -> set[psutil.Process]:
     return found
 
 
+def stop_all_workers(cluster_file: str) -> None:
+    """Stop Ray on the workers, whose machines keep running. A worker that cannot be reached is logged and skipped."""
+    from ray.autoscaler.tags import NODE_KIND_WORKER, TAG_RAY_NODE_KIND
+
+    arguments, tags = [_OPTION, cluster_file], {TAG_RAY_NODE_KIND: NODE_KIND_WORKER}
+    config = _config(arguments)
+    _stop_ray_on(workers_of(arguments) or ray_internals.node_provider(config).non_terminated_nodes(tags), config)
+
+
 def _stop_ray_on(workers: Sequence[str], config: Mapping[str, Any]) -> None:
     provider = ray_internals.node_provider(config)
 
@@ -92,3 +105,7 @@ def _stop_ray_on(workers: Sequence[str], config: Mapping[str, Any]) -> None:
         for outcome in [pool.submit(stop, worker) for worker in workers]:
             if error := outcome.exception():
                 logging.getLogger(__name__).error("cannot stop Ray on a worker node: %s", error)
+
+
+if __name__ == "__main__":
+    stop_all_workers(sys.argv[1])

@@ -35,7 +35,7 @@ available_node_types:
     labels: {ray.io/availability-zone: us-east-1c}
     node_config: &node
       InstanceType: c6in.xlarge
-      ImageId: resolve:ssm:/aws/service/canonical/ubuntu/server/24.04/stable/current/amd64/hvm/ebs-gp3/ami-id
+      ImageId: resolve:ssm:/aws/service/canonical/ubuntu/server/26.04/stable/current/amd64/hvm/ebs-gp3/ami-id
       IamInstanceProfile: {Name: raylog-head}
       SubnetIds: [subnet-0123456789abcdef2]
       MetadataOptions: {HttpTokens: required, HttpPutResponseHopLimit: 1}

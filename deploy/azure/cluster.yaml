@@ -48,7 +48,7 @@ available_node_types:
         availability_zone: "3"
         vmSize: Standard_D4s_v5
         imagePublisher: canonical
-        imageOffer: ubuntu-24_04-lts
+        imageOffer: ubuntu-26_04-lts
         imageSku: server
         imageVersion: latest
         osDiskSize: 50

@@ -48,7 +48,7 @@ available_node_types:
           initializeParams:
             diskSizeGb: 50
             diskType: pd-balanced
-            sourceImage: projects/ubuntu-os-cloud/global/images/family/ubuntu-2404-lts-amd64
+            sourceImage: projects/ubuntu-os-cloud/global/images/family/ubuntu-2604-lts-amd64
       networkInterfaces:
         - subnetwork: regions/us-east1/subnetworks/default
           accessConfigs: [{name: External NAT, type: ONE_TO_ONE_NAT}]

@@ -1,22 +1,26 @@
 """The cluster files' setup commands build Raylog once, on the head, from exactly the files of the checkout."""
 
+import ast
 import secrets
 import shutil
 import subprocess
+from contextlib import contextmanager
+from sysconfig import get_python_version
 
 import pytest
 
 from raylog.actors.startup import ray_supervisor
 from raylog.actors.startup.cluster_token import use_cluster_token
+from raylog.version import RELEASE
 from tests.deploy.manifests import DEPLOY, load
 from tests.deploy.test_clusters import CLUSTERS, name_of
 from tests.harness.node_setup import Node
-from tests.harness.offline_node import builds, calls, installed
+from tests.harness.offline_node import builds, calls, installed, write_script
 
 pytestmark = pytest.mark.long
 
-SCRIPTS = ["actors/startup/cluster_token.py", "deploy/setup_node.sh"]
-FILES = [*SCRIPTS, "old.py", "pyproject.toml"]
+SCRIPTS = ["actors/startup/cluster_token.py", "deploy/setup_node.sh", "raylog/version.py"]
+FILES = sorted([*SCRIPTS, "old.py", "pyproject.toml"])
 
 
 @pytest.fixture
@@ -42,7 +46,7 @@ def test_a_worker_installs_the_heads_wheel_once_and_builds_nothing(nodes):
     head, worker = nodes
     assert (builds(head.home), builds(worker.home)) == (1, 0)
     assert installed(head.home) == installed(worker.home) == FILES
-    assert calls(worker.home).count("pip install --constraint constraints.txt") == 1
+    assert calls(worker.home).count("pip install --constraint constraints.txt .wheel/") == 1
     assert "gcc" not in calls(worker.home)
 
 
@@ -60,8 +64,23 @@ def test_shells_without_a_terminal_use_the_environment_and_rays_token(nodes):
         assert node.run("echo $RAY_AUTH_MODE; command -v pip").split() == ["token", f"{node.home}/venv/bin/pip"]
 
 
+def test_temporary_files_are_on_the_disk_unless_the_user_has_chosen_a_folder(checkout, tmp_path, monkeypatch):
+    head = Node(load(CLUSTERS[0]), tmp_path / "head")
+    for _ in range(2):
+        head.set_up_as_head(checkout)
+    assert (head.home / ".bashrc").read_text().count("export") == 2
+    monkeypatch.setenv("TMPDIR", "/mnt/scratch")
+    assert head.run("echo $TMPDIR") == "/mnt/scratch\n"
+    monkeypatch.delenv("TMPDIR")
+    assert head.run("echo $TMPDIR") == "/var/tmp\n"
+
+
+def test_the_tokens_script_suits_the_python_of_older_systems():
+    ast.parse((DEPLOY.parent / SCRIPTS[0]).read_text(), feature_version=(3, 10))
+
+
 @pytest.mark.parametrize("after_restart", [False, True])
-def test_an_upgrade_drops_removed_files(nodes, checkout, after_restart):
+def test_another_installation_drops_removed_files(nodes, checkout, after_restart):
     head, worker = nodes
     if after_restart:  # ray up --restart-only
         head.upload(checkout)
@@ -70,8 +89,7 @@ def test_an_upgrade_drops_removed_files(nodes, checkout, after_restart):
     (checkout / "old.py").rename(checkout / "new.py")
     head.set_up_as_head(checkout)
     worker.set_up_as_worker(head)
-    assert installed(head.home) == installed(worker.home) == [*SCRIPTS, "new.py", "pyproject.toml"]
-    # An autoscaler that was started with an earlier release's file builds new workers from this folder.
+    assert installed(head.home) == installed(worker.home) == sorted([*SCRIPTS, "new.py", "pyproject.toml"])
     assert [path.name for path in (head.home / "raylog").glob("*.py")] == ["new.py"]
 
 
@@ -83,6 +101,79 @@ def test_new_workers_get_the_previous_wheel_after_a_failed_build(nodes, checkout
     worker = Node(head.config, tmp_path / "new")
     worker.set_up_as_worker(head)
     assert installed(worker.home) == FILES
+
+
+def _cluster_of_release(release, python, checkout, folder):
+    """Return a head and a worker that have this release on this Python. The checkout keeps its own release."""
+    version = checkout / "raylog/version.py"
+    text = version.read_text()
+    version.write_text(text.replace(f'"{RELEASE}"', f'"{release}"'))
+    head, worker = (Node(load(CLUSTERS[0]), folder / name) for name in ("head", "worker"))
+    head.set_up_as_head(checkout)
+    worker.set_up_as_worker(head)
+    version.write_text(text)
+    (head.home / "ray-gcs").mkdir()
+    for node in (head, worker):
+        for path in list(node.home.glob(f"venv/*/python{get_python_version()}")):
+            path.rename(path.with_name(f"python{python}"))
+        (node.home / "venv/users-package").touch()
+        (node.home / "calls").write_text("")
+    return head, worker
+
+
+@contextmanager
+def _running_gcs(head):
+    title = f"{head.home}/venv/lib/ray/core/src/ray/gcs/gcs_server"
+    with subprocess.Popen([title, "-c", "read _"], executable="/bin/sh", stdin=subprocess.PIPE):
+        yield
+
+
+def _files_of(node):
+    return {path: path.read_bytes() for path in node.home.rglob("*") if path.is_file()}
+
+
+@pytest.mark.parametrize("python", ["3.12", get_python_version()])
+def test_another_release_is_installed_only_after_a_stop(checkout, tmp_path, capfd, python):
+    head, worker = _cluster_of_release("0.6.0", python, checkout, tmp_path)
+    before = _files_of(head)
+    with _running_gcs(head), pytest.raises(subprocess.CalledProcessError):
+        head.set_up_as_head(checkout)
+    assert "'raylog stop && ray stop'" in capfd.readouterr().err
+    assert _files_of(head) == before and (head.home / "ray-gcs").exists()
+
+    head.set_up_as_head(checkout)
+    worker.set_up_as_worker(head)
+    assert not (head.home / "ray-gcs").exists()
+    assert "raylog.actors.startup.ray_down" in calls(head.home)
+    assert calls(worker.home).startswith("ray stop\n")
+    for node in (head, worker):
+        is_rebuilt = f"--python {get_python_version()} python -m venv --clear" in calls(node.home)
+        assert is_rebuilt == (python != get_python_version()) != (node.home / "venv/users-package").exists()
+
+
+def test_the_same_release_is_installed_while_the_cluster_runs(checkout, tmp_path):
+    head, worker = _cluster_of_release(RELEASE, get_python_version(), checkout, tmp_path)
+    with _running_gcs(head):
+        head.set_up_as_head(checkout)
+        worker.set_up_as_worker(head)
+    assert (head.home / "ray-gcs").exists() and "ray_down" not in calls(head.home)
+    assert "ray stop" not in calls(worker.home)
+    assert all((node.home / "venv/users-package").exists() for node in (head, worker))
+
+
+@pytest.mark.parametrize("failing", ["uv", "python"], ids=["fetching Python", "stopping the workers"])
+def test_a_failed_upgrade_can_be_repeated(checkout, tmp_path, failing):
+    head, _ = _cluster_of_release("0.6.0", "3.12", checkout, tmp_path)
+    program = head.home / "new-venv/bin" / failing
+    working = program.read_text()
+    write_script(program, "exit 1")
+    with pytest.raises(subprocess.CalledProcessError):
+        head.set_up_as_head(checkout)
+    assert (head.home / "venv/users-package").exists() == (head.home / "ray-gcs").exists() == (failing == "uv")
+    for path in (program, head.home / "venv/bin" / failing):
+        path.write_text(working)
+    head.set_up_as_head(checkout)
+    assert "ray_down" in calls(head.home) and not (head.home / "ray-gcs").exists()
 
 
 _LOCKED_APT = """#!/bin/sh
@@ -115,36 +206,21 @@ def test_the_setup_gives_up_if_apt_keeps_failing(checkout, tmp_path, capfd):
     assert "apt-get install" not in calls(head.home)
 
 
-def _as_released_in_0_5(cluster):
-    mounts = {"/home/ubuntu/raylog-upload": ".", "/home/ubuntu/.ray/auth_token": "~/.ray/auth_token"}
-    return cluster | {"file_mounts": mounts, "cluster_synced_files": ["/home/ubuntu/raylog"]}
-
-
-@pytest.mark.parametrize(
-    ("path", "history"),
-    [
-        *((path, "new") for path in CLUSTERS),
-        *((CLUSTERS[0], history) for history in ("earlier file", "upgraded file", "upgraded release")),
-    ],
-    ids=lambda value: value if isinstance(value, str) else name_of(value),
-)
+@pytest.mark.parametrize("path", CLUSTERS, ids=name_of)
 def test_a_new_worker_gets_the_clusters_token_after_another_operators_ray_up(
-    path, history, checkout, tmp_path, capfd, monkeypatch
+    path, checkout, tmp_path, capfd, monkeypatch
 ):
-    cluster, first, second = load(path), tmp_path / "first", tmp_path / "second"
+    first, second = tmp_path / "first", tmp_path / "second"
     for file in (first, second):
         file.write_text(secrets.token_hex(32))
-    head = Node(cluster if history == "new" else _as_released_in_0_5(cluster), tmp_path / "head")
+    head = Node(load(path), tmp_path / "head")
     head.upload_token(first)
-    if history != "upgraded release":  # whose setup did nothing about the token
-        head.set_up_as_head(checkout)
-        with monkeypatch.context() as on_head:  # raylog ray start
-            on_head.setenv("HOME", str(head.home))
-            use_cluster_token(["--head", "--autoscaling-config=cluster.yaml"], {})
+    head.set_up_as_head(checkout)
+    with monkeypatch.context() as on_head:  # raylog ray start
+        on_head.setenv("HOME", str(head.home))
+        use_cluster_token(["--head", "--autoscaling-config=cluster.yaml"], {})
     assert "token" not in capfd.readouterr().err
 
-    if history.startswith("upgraded"):
-        head.config |= {key: cluster[key] for key in ("file_mounts", "cluster_synced_files")}
     head.upload_token(second)
     head.set_up_as_head(checkout)
     worker = Node(head.config, tmp_path / "worker")
@@ -156,18 +232,3 @@ def test_a_new_worker_gets_the_clusters_token_after_another_operators_ray_up(
     for node in (head, worker):
         assert (node.home / ".ray/auth_token").read_text() == first.read_text()
         assert {file.read_text() for file in (node.home / ".ray").iterdir()} == {first.read_text()}
-
-
-def test_an_upgrade_with_the_earlier_file_and_a_wrong_token_can_be_repeated_with_the_right_one(checkout, tmp_path):
-    right, wrong = tmp_path / "right", tmp_path / "wrong"
-    for file in (right, wrong):
-        file.write_text(secrets.token_hex(32))
-    head = Node(_as_released_in_0_5(load(CLUSTERS[0])), tmp_path / "head")
-    head.upload_token(right)
-    for token in (wrong, right):  # ray up --no-restart
-        head.upload_token(token)
-        head.set_up_as_head(checkout)
-    worker = Node(head.config, tmp_path / "worker")
-    worker.set_up_as_worker(head)
-    for node in (head, worker):
-        assert {file.read_text() for file in (node.home / ".ray").iterdir()} == {right.read_text()}

@@ -25,6 +25,7 @@ class Node:
     def upload_token(self, file):
         (target,) = (target for target, source in self.config["file_mounts"].items() if source == "~/.ray/auth_token")
         self._copy(file, target)
+        self._copy(file, f"{_HOME}/.ray/auth_token")  # Ray's own upload
 
     def set_up_as_head(self, checkout):
         self.upload(checkout)

@@ -20,7 +20,7 @@ FILE_WAL = "file:///mnt/nfs"
 _RELAY = "/mnt/nfs/relay"
 _PROGRAMS = Path(sys.executable).parent
 _SERVICE = host.PROJECT / "deploy" / "systemd"
-_LOGS = ("tmp/raylog-*/logs", "tmp/ray/session_[0-9]*/logs", "var/log")
+_LOGS = (*(f"{tmp}/{run}/logs" for tmp in ("tmp", "var/tmp") for run in ("raylog-*", "ray/session_[0-9]*")), "var/log")
 """Where Raylog, Ray and its service write their logs on a host's disk."""
 _START_S_MAX = 300
 _ZONES_INTERVAL_MS = 100

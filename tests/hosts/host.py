@@ -62,15 +62,16 @@ def copy_project(target: Path, sources: Path = PROJECT) -> None:
     subprocess.run(copied, input=names, check=True)
 
 
-def start(name: str) -> None:
-    """Start a host with its existing disk contents, and wait for its sshd."""
+def start(name: str, visible: Sequence[Path] = ()) -> None:
+    """Start a host with its existing disk contents, and wait for its sshd. It can also read the folders ``visible``."""
+    folders = [*_folders(), *(f"{path}:{path}" for path in visible if not path.is_relative_to("/usr"))]
     disk = folder() / name
     disk.mkdir(exist_ok=True)
     namespaces = ("unshare", "--mount", "--uts", "--ipc", "--pid", "--fork", "--kill-child")
     network.plug(name)
     with (folder() / f"{name}.log").open("ab") as log:
         subprocess.run(
-            ["setsid", "--fork", *network.inside(name), *namespaces, str(_BOOT), name, str(disk), *_folders()],
+            ["setsid", "--fork", *network.inside(name), *namespaces, str(_BOOT), name, str(disk), *folders],
             stdin=subprocess.DEVNULL,
             stdout=log,
             stderr=log,

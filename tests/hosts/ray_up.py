@@ -18,6 +18,7 @@ from tests.hosts import cluster, network
 from tests.hosts.enclosure import folder
 from tests.hosts.host import PROJECT, USER
 
+_RAY = Path(sys.executable).with_name("ray")
 _UP_S_MAX = 600
 _OF_A_CLOUD = ("available_node_types", "head_node_type", "max_workers")
 
@@ -26,15 +27,15 @@ def home(name: str) -> Path:
     return folder() / name / "home" / USER
 
 
-def prepare_hosts(names: Sequence[str] = network.NODES) -> None:
-    """Let the cluster file's setup commands run without a registry. The hosts use this environment's programs."""
+def prepare_hosts(names: Sequence[str] = network.NODES, *, real_pip: bool = False) -> None:
+    """Let the cluster file's setup commands run. Without the real pip, the hosts use this environment's programs."""
     for name in names:
         # Ray's head reports even that usage statistics are disabled. Nothing listens on this port of the host.
         cluster.export(name, RAY_USAGE_STATS_REPORT_URL="http://127.0.0.1:1")
-        offline_node.prepare(home(name))
+        offline_node.prepare(home(name), real_pip=real_pip)
         cluster.export(name, PATH="$HOME/bin:$PATH")
-        for program in ("ray", "raylog"):
-            (home(name) / "venv/bin" / program).symlink_to(Path(sys.executable).with_name(program))
+        if not real_pip:
+            offline_node.provide_programs(home(name), "ray", "raylog")
 
 
 def boot_command(name: str) -> str:
@@ -45,10 +46,14 @@ def boot_command(name: str) -> str:
 
 
 def write_config(
-    server: S3Server, head: str = cluster.HEAD, workers: Sequence[str] = cluster.OTHERS, prefix: str = "ray-up"
+    server: S3Server,
+    head: str = cluster.HEAD,
+    workers: Sequence[str] = cluster.OTHERS,
+    prefix: str = "ray-up",
+    checkout: Path = PROJECT,
 ) -> Path:
-    """The file for ``ray up``. The cluster's data is under ``prefix`` in the bucket."""
-    config: dict[str, Any] = yaml.safe_load((PROJECT / "cluster.yaml").read_text(encoding="utf-8"))
+    """The file for ``ray up``, from that of a checkout. The cluster's data is under ``prefix`` in the bucket."""
+    config: dict[str, Any] = yaml.safe_load((checkout / "cluster.yaml").read_text(encoding="utf-8"))
     for key in _OF_A_CLOUD:
         del config[key]
     config["cluster_name"] = folder().name  # Ray has connections of that name in /tmp
@@ -64,14 +69,14 @@ def write_config(
     return path
 
 
-def run(command: str, config: Path, *options: str) -> None:
-    """``ray up`` or ``ray down``. Its output goes to a file in the hosts' folder."""
+def run(command: str, config: Path, *options: str, checkout: Path | None = None, ray: Path = _RAY) -> None:
+    """``ray up``, ``down`` or ``exec``, by default in this checkout. Its output goes to a file in the hosts' folder."""
     output = folder() / f"ray-{command}.log"
     environment = {**os.environ, "TMPDIR": str(folder()), "RAY_USAGE_STATS_ENABLED": "0"}
     with output.open("ab") as out:
         subprocess.run(
-            [Path(sys.executable).with_name("ray"), command, "-y", *options, str(config)],
-            cwd=folder() / "project",
+            [ray, command, config, *options, *([] if command == "exec" else ["--yes"])],
+            cwd=checkout or folder() / "project",
             env=environment,
             stdin=subprocess.DEVNULL,
             stdout=out,

@@ -21,6 +21,7 @@ from tests.hosts.enclosure import folder
 _TOPIC = "orders"
 _WHOLE_S_MAX = 300
 _LOOKS = 6000
+_AUTOSCALER_LOG = "/var/tmp/ray/session_latest/logs/monitor.log"
 _SHORT_TIMEOUTS = {"socket.timeout.ms": 3_000, "socket.connection.setup.timeout.ms": 3_000}
 """As docs/guides/failures.md recommends."""
 
@@ -108,7 +109,7 @@ def _end_raylet_of_head() -> None:
     raylet.terminate()
     until(lambda: not raylet.is_running(), "the raylet has exited", looks=_LOOKS)
     _wait_for_head()
-    machines = json.loads(host.run(cluster.HEAD, "cat /tmp/ray/cluster-*.state"))
+    machines = json.loads(host.run(cluster.HEAD, "cat /var/tmp/ray/cluster-*.state"))
     assert machines[network.ADDRESSES[cluster.HEAD]]["state"] == "running"
 
 
@@ -125,10 +126,11 @@ def _reboot_head() -> None:
     host.power_off(cluster.HEAD)
     shutil.rmtree(folder() / cluster.HEAD / "tmp")
     host.start(cluster.HEAD)
+    host.run(cluster.HEAD, f"rm {_AUTOSCALER_LOG}")  # it has the first start's launches
     host.run(cluster.HEAD, f"setsid --fork {ray_up.boot_command(cluster.HEAD)} >/tmp/boot.log 2>&1")
     _wait_for_head()
-    host.run(cluster.HEAD, "until grep -q RAY_RUNNING /tmp/ray/session_latest/logs/monitor.log; do sleep 1; done")
-    launches = host.run(cluster.HEAD, "grep QUEUED /tmp/ray/session_latest/logs/monitor.log", check=False)
+    host.run(cluster.HEAD, f"until grep -q RAY_RUNNING {_AUTOSCALER_LOG}; do sleep 1; done")
+    launches = host.run(cluster.HEAD, f"grep QUEUED {_AUTOSCALER_LOG}", check=False)
     assert not launches, "the autoscaler leaves the running workers alone"
 
 
