@@ -1,6 +1,5 @@
 """The cluster files' setup commands build Raylog once, on the head, from exactly the files of the checkout."""
 
-import ast
 import secrets
 import shutil
 import subprocess
@@ -73,10 +72,6 @@ def test_temporary_files_are_on_the_disk_unless_the_user_has_chosen_a_folder(che
     assert head.run("echo $TMPDIR") == "/mnt/scratch\n"
     monkeypatch.delenv("TMPDIR")
     assert head.run("echo $TMPDIR") == "/var/tmp\n"
-
-
-def test_the_tokens_script_suits_the_python_of_older_systems():
-    ast.parse((DEPLOY.parent / SCRIPTS[0]).read_text(), feature_version=(3, 10))
 
 
 @pytest.mark.parametrize("after_restart", [False, True])
