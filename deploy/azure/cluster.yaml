@@ -8,7 +8,7 @@
 #
 # Install these packages where you run `ray up`. Keep the constraints, because new releases of the Azure SDK can break
 # Ray's provider:
-#   pip install --constraint constraints.txt '.[cluster,azure]' azure-common azure-mgmt-compute azure-mgmt-network azure-mgmt-resource azure-mgmt-resource-deployments msrestazure
+#   pip install --constraint constraints.txt '.[cluster,azure]' azure-mgmt-compute azure-mgmt-network azure-mgmt-resource msrestazure
 #
 # Ray creates the resource group and gives the identity the Contributor role on it, so that the head node can launch
 # brokers. Keep the storage account in a different group for that reason. Ray deletes a node's disks with the node, so
@@ -96,7 +96,7 @@ setup_commands: []
 head_setup_commands:
   - >-
     sh ~/raylog-upload/deploy/setup_node.sh head cluster,azure,registry,tables
-    azure-common azure-mgmt-compute azure-mgmt-network azure-mgmt-resource azure-mgmt-resource-deployments msrestazure
+    azure-mgmt-compute azure-mgmt-network azure-mgmt-resource msrestazure
 worker_setup_commands:
   - sh ~/raylog/deploy/setup_node.sh worker cluster,azure,registry,tables
 
