@@ -86,7 +86,12 @@ def call_seconds() -> float:
         def a_round() -> float:
             used_s = sum(callee.cpu_times()[:2])
             for _ in range(0, _CALLS, _CONCURRENT_CALLS):
-                ray.get([actor.call.remote("watch_assignments", (1, 1, 1, None), {}) for _ in range(_CONCURRENT_CALLS)])
+                ray.get(
+                    [
+                        actor.call.remote("watch_assignment_changes", (1, 1, 1, None), {})
+                        for _ in range(_CONCURRENT_CALLS)
+                    ]
+                )
             return (sum(callee.cpu_times()[:2]) - used_s) / _CALLS
 
         return min(a_round() for _ in range(_ROUNDS))

@@ -127,7 +127,7 @@ class Cluster(SimCluster):
         """Add an unreferenced upload whose grace period has ended, and return its key."""
         clock = self._bucket_clock
         clock.behind_ms = round(2000 * self.shape.limits.deletion_grace_s)
-        key = upload_key(upload_number(clock.wall_ms(), self.rng, is_spread=True))
+        key = upload_key(upload_number(clock.wall_ms(), self.rng))
         await self.objects.put(key, [])
         clock.behind_ms = 0
         return key

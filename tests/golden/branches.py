@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from uuid import UUID
 
-from raylog.controller.metadata.records import LinkConfigured, decode_records, encode_records
+from raylog.controller.metadata.records import decode_records
 from raylog.controller.metadata.state import MetadataState
 from raylog.model.ids import TopicId, TopicPartition
 from raylog.model.standby import Primary, Stage
@@ -63,7 +63,6 @@ BRANCHES = [
         section="Metadata records",
         read=_read_parent,
         value=PRIMARY_LINK,
-        write=lambda: encode_records([LinkConfigured.of(PRIMARY_LINK.link)], 10),
         newer={"records": lambda data: data.replace(b'"version":10', b'"version":9999')},
     ),
 ]

@@ -1,9 +1,7 @@
 """All golden files."""
 
-from tests.golden.between_roles import BETWEEN_ROLES
 from tests.golden.branches import BRANCHES
 from tests.golden.consumer_groups import CONSUMER_GROUPS
-from tests.golden.conventions import CONVENTIONS
 from tests.golden.erasure import ERASURE
 from tests.golden.identity import IDENTITIES
 from tests.golden.index_pages import INDEX_PAGES
@@ -27,8 +25,6 @@ GOLDEN = [
     *METADATA,
     *FILE_WAL,
     *ZONE_WAL,
-    *BETWEEN_ROLES,
-    *CONVENTIONS,
     *KAFKA,
     *CONSUMER_GROUPS,
     *SHARE_GROUPS,

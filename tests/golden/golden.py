@@ -1,4 +1,4 @@
-"""Golden files: samples of every format that is written to the bucket or a WAL volume, or is sent to another process.
+"""Golden files: samples of every format that is written to the bucket or a WAL volume.
 
 A golden file is never regenerated, because users' buckets contain data in its format. ``python -m tests.golden`` writes
 only the missing files. When a format changes, give it a new version in the code, and add a ``Golden`` for that version.

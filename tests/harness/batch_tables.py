@@ -1,11 +1,15 @@
 """Translates between batch tables and Kafka's Produce messages, for the scripts of fake leaders."""
 
+import asyncio
 from itertools import groupby
+from math import inf
 from typing import Any
 
+from raylog.gateway.leaders.produce_channel import Flight, ProduceChannel
+from raylog.partition.produce_order import Chain
 from raylog.protocol.internal.writes import ResultTable, Row, decode_batches
 from raylog.protocol.kafka.records import PartitionProduceData, ProduceRequest, TopicProduceData, topic_key
-from raylog.protocol.produce_results import named_topic, result_of
+from raylog.protocol.produce_results import BatchResult, named_topic, result_of
 from raylog.protocol.topic_produce import PRODUCE
 from raylog.protocol.values import ms
 from raylog.protocol.wire import decode_request, encode_request, encode_response, read_response
@@ -45,3 +49,31 @@ def as_results(rows: dict[int, Row], response: Any) -> bytes:
             table.add(number, result_of(part))
             del left[number]
     return table.encode()
+
+
+class _Awaited(Flight):
+    def __init__(self, deadline_s: float) -> None:
+        super().__init__(deadline_s)
+        self.outcome: asyncio.Future[BatchResult] = asyncio.get_running_loop().create_future()
+
+    def is_late(self) -> bool:
+        return False
+
+    def settle(self, outcome: BatchResult | BaseException) -> None:
+        if self.outcome.done():
+            return
+        if isinstance(outcome, BaseException):
+            self.outcome.set_exception(outcome)
+        else:
+            self.outcome.set_result(outcome)
+
+
+def send_row(
+    channel: ProduceChannel, records: bytes, *, chain: Chain | None = None, deadline_s: float = inf
+) -> asyncio.Future[BatchResult]:
+    """Send one batch as a client's request, by default in a new chain."""
+    number = (chain or channel.new_chain()).number
+    row = Row("t", 0, records, chain=number, version=9, timeout_ms=1000, transactional_id=None, starts_request=True)
+    flight = _Awaited(deadline_s)
+    channel.add(row, flight, channel._clock.monotonic(), has_records=True)
+    return flight.outcome

@@ -2,7 +2,6 @@
 
 import pytest
 
-from raylog.gateway.redirects.switches import Switches
 from tests.harness.redirects import Program, python_command, three_nodes
 from tests.interop.librdkafka_releases import python_with
 from tests.wire.test_redirects import TWO_REQUESTS
@@ -23,18 +22,16 @@ def test_a_refresh_during_a_backlog_keeps_the_order(tmp_path, release, is_cut):
 
 
 @pytest.mark.parametrize(
-    ("release", "is_upgraded", "settings"),
+    ("release", "settings"),
     [
-        ("2.4.0", True, {"retries": 0}),
-        ("2.6.1", True, {"retries": 0}),
-        ("2.8.0", False, {"retries": 0}),
-        ("2.6.1", True, {"socket.timeout.ms": 5000}),
+        ("2.4.0", {"retries": 0}),
+        ("2.6.1", {"retries": 0}),
+        ("2.6.1", {"socket.timeout.ms": 5000}),
     ],
 )
-def test_a_backlog_that_cannot_be_cut_outlasts_a_swap(tmp_path, monkeypatch, release, is_upgraded, settings):
+def test_a_backlog_that_cannot_be_cut_outlasts_a_swap(tmp_path, monkeypatch, release, settings):
     """Held batches fill both connections, and the drains take longer than the timeouts that the producer sets."""
     monkeypatch.setattr("raylog.gateway.redirects.order.DRAIN_S_MAX", 7.0)
-    monkeypatch.setattr(Switches, "has_cuts", is_upgraded)
     command = *python_with(release), *python_command("librdkafka")[-2:]
     program = Program(command, {"request.timeout.ms": 4000, "topic.metadata.refresh.interval.ms": 3000} | settings)
     with three_nodes(tmp_path, "file", limits=TWO_REQUESTS) as site:

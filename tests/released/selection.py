@@ -39,13 +39,5 @@ class Change(NamedTuple):
     """Maps the beginning of ``file::name[parameters]`` to a regular expression that those tests' errors must match."""
 
 
-CHANGES: tuple[Change, ...] = (
-    Change(
-        "A corrected result: AWS documents that access to FSx is free from every zone, so that is no assumption.",
-        {
-            "test_cost.py::test_a_file_system_appears_only_on_request_and_with_its_caveats": r"any\(<generator",
-            "test_lab_simulate.py::test_a_file_systems_size_and_warnings_are_printed": "free from all 3 zones",
-        },
-    ),
-)
+CHANGES: tuple[Change, ...] = ()
 """Empty this list when you add a release. A listed test that passes, fails differently or is missing is an error."""

@@ -20,7 +20,7 @@ from raylog.controller.controller import Controller
 from raylog.gateway.audit.apis import RECORDED
 from raylog.gateway.audit.writer import AuditWriter
 from raylog.gateway.handlers import served_apis
-from raylog.model.admin import NODE_RESOURCE, PAST_RESOURCE, UPGRADE_RESOURCE
+from raylog.model.admin import NODE_RESOURCE, PAST_RESOURCE
 from raylog.model.audit import AUDIT_TOPIC
 from raylog.model.errors import RaylogError, RetryError
 from raylog.model.limits import Limits
@@ -175,7 +175,6 @@ CHANGES = [
     (ALTER, config(LINK_RESOURCE, "old", "create", '{"settings": {"sasl.password": "hunter2"}}'), "link old", "sasl."),
     (ALTER, config(NODE_RESOURCE, "node-0", "drain", "true"), "node node-0", '"drain": "true"'),
     (ALTER, config(PAST_RESOURCE, "gone", "restore", '{"as": "t"}'), "topic gone", '"restore": {"as": "t"}'),
-    (ALTER, config(UPGRADE_RESOURCE, "", "finish", "true"), "upgrade ", "finish"),
     ("DeleteRecords", {"topics": FIRST}, "topic t", '"before_offsets": {"0": 0}'),
     ("AlterPartitionReassignments", {"topics": FIRST}, "topic t", "replicas"),
     ("ElectLeaders", {"topic_partitions": [{"topic": "t", "partitions": [0]}]}, "cluster kafka-cluster", '"t": [0]'),

@@ -280,11 +280,3 @@ def test_the_clusters_cost_is_reported(cli: Cli, new_topic: Callable[..., str], 
     assert of_name(found["topics"], topic, "topic")["stored_gib"] * 2**30 == pytest.approx(200_000, rel=0.1)
     assert of_name(found["causes"], "requests", "cause")["dollars_month"] > 0
     assert topic in cli("cost", "show", "--metrics", metrics_page, "--seconds", "0.2")
-
-
-@pytest.mark.long
-def test_a_new_cluster_has_no_pending_upgrade_and_finishing_needs_confirmation(cli: Cli) -> None:
-    assert json.loads(cli("upgrade", "status", "--json"))["is_finished"], "a new cluster has nothing to finish"
-    assert "--yes" in cli("upgrade", "finish", fails=True)
-    cli("upgrade", "finish", "--yes")
-    cli("upgrade", "status")

@@ -77,8 +77,6 @@ COMMANDS = {
     "link return": ("old", 1, "no link"),
     "link delete": ("old --yes", 1, "no link"),
     "standby status": ("", 1, "is not a standby"),
-    "upgrade status": ("", 0, "version"),
-    "upgrade finish": ("--yes", 0, "finished"),
     "groups delete": ("readers --yes", 0, "readers"),
     "topics partitions": ("orders --count 2", 0, "orders"),
     "topics empty": ("orders --yes", 0, "orders"),

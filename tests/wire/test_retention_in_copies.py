@@ -7,7 +7,6 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import ConfigResource
 
 from raylog.cli.main import run
-from raylog.model.features import RETENTION_DEFAULTS_SINCE
 from tests.harness.cluster import PATIENCE_S
 from tests.harness.load import assert_eventually, until
 from tests.harness.standby import OFTEN, done, ends, status
@@ -48,8 +47,8 @@ def start(make_cluster, tmp_path, monkeypatch):
 
     def start(name, in_file, *, is_earlier=False, **options):
         with monkeypatch.context() as patch:
-            if is_earlier:
-                patch.setattr("raylog.controller.metadata.metadata_log.METADATA_VERSION", RETENTION_DEFAULTS_SINCE - 1)
+            if is_earlier:  # as before metadata version 13
+                patch.setattr("raylog.controller.controller.record_retention_defaults", lambda _: None)
             return make_cluster(
                 tmp_path / name, default_wal="object", leaders_per_class=1, broker_configs=CHECKS | in_file, **options
             )
@@ -89,16 +88,17 @@ def test_a_copy_deletes_no_record_that_the_original_keeps(start, tmp_path, kind,
     assert watermarks(copy, "ledger") == (0, 10)
 
 
-def test_a_standby_learns_the_retention_when_the_primary_finishes_its_upgrade(start):
+def test_a_standby_learns_the_retention_when_the_primary_is_upgraded(start):
     primary = start("primary", {"log.retention.hours": "2400"}, is_earlier=True)
     create_old_topic(primary, "ledger")
     standby = start_standby(start, primary, {"log.cleanup.policy": "delete"})
     assert setting(standby, "retention.ms") == "-1"
-    assert "raylog upgrade finish" in str(status(standby))
+    assert "upgrade the primary" in str(status(standby))
 
-    primary.run(primary._running.controller.finish_upgrade())
+    primary.stop()
+    start("primary", {"log.retention.hours": "2400"}, seed=3)
     assert_eventually(lambda: setting(standby, "retention.ms") == str(100 * DAY_MS), "the retention is replicated")
-    assert "raylog upgrade finish" not in str(status(standby))
+    assert "upgrade the primary" not in str(status(standby))
 
 
 def test_a_standby_does_not_compact_a_topic_that_the_primary_does_not_compact(start):

@@ -136,7 +136,6 @@ def log(request, tmp_path_factory):
 
 async def seal(parts, topic):
     await parts.checkpoints.write()
-    parts.maintenance.compaction.allow_pages()
     await parts.maintenance.compaction.run_due_jobs()
     assert parts.partitions.find(topic, 0).core.index.sealed is not None
 

@@ -4,6 +4,7 @@ report."""
 import asyncio
 import json
 import shutil
+from dataclasses import replace
 from random import Random
 
 import pytest
@@ -12,10 +13,9 @@ from confluent_kafka.admin import NewTopic, ScramMechanism, UserScramCredentialD
 
 from raylog.cli.copies import standby as standby_command
 from raylog.cli.main import run
+from raylog.controller.links.standby import Standby
 from raylog.leader.links.primary_copier import PrimaryCopier
 from raylog.model.errors import NotFoundError
-from raylog.model.limits import Limits
-from raylog.model.limits.links import LinkLimits
 from raylog.model.runtime.clock import SystemClock
 from raylog.model.security import ListenerSecurity
 from raylog.storage.keys import METADATA_PREFIX
@@ -208,8 +208,11 @@ def test_offsets_end_where_the_copy_ends(is_ordered_first, source, follow, make_
     until(lambda: stored_offsets(follower) == {("readers", 15)}, "the offsets are replicated")
     until(lambda: set(stored(follower).positions.ends.values()) == {20}, "the end offsets are replicated")
     if is_ordered_first:
-        # During an upgrade, coordinators import the offsets as soon as the promotion is requested.
-        monkeypatch.setattr("raylog.controller.links.standby.Standby._defers_offsets", lambda _: False)
+        # An earlier release may have stored a promotion in which coordinators import the offsets at the start.
+        submit = Standby._submit
+        monkeypatch.setattr(
+            Standby, "_submit", lambda self, first, primary: submit(self, first, replace(primary, defers_offsets=False))
+        )
         with monkeypatch.context() as patch:
             patch.setattr(standby_command, "_STAGE_S_MAX", 0.3)
             assert promote(follower) != 0
@@ -306,16 +309,6 @@ def test_own_offsets_stay_and_an_idle_follower_writes_nothing(source, follow, ma
     assert len(objects(tmp_path / "follower" / "bucket" / "follower")) == 1
     force(follower)
     assert committed_offsets(follower.bootstrap, topic) == [2, 7, 7, 7]
-
-
-def test_during_an_upgrade_a_detach_does_not_wait_for_earlier_leaders(make_cluster, source, follow, monkeypatch, force):
-    async def ignore(_):
-        pass
-
-    monkeypatch.setattr(PrimaryCopier, "_activate_offsets", ignore)
-    monkeypatch.setattr("raylog.controller.metadata.metadata_log.METADATA_VERSION", 10)
-    limits = Limits(links=LinkLimits(report_s=0.05, look_s=0.05, parent_look_s=0.05, answer_s_max=0.5))
-    assert "Not all coordinators confirmed" in force(follow(source.store_url, limits=limits))
 
 
 def test_the_report_says_what_was_never_replicated(source, follow, make_topic, tmp_path, force):

@@ -115,21 +115,6 @@ def test_a_table_has_what_is_committed_and_follows_the_topic(shared_cluster, new
     assert misfit["value"] == b'{"amount": free}'
 
 
-@pytest.mark.parametrize(("metadata_version", "rows"), [(13, 1), (14, 2), (15, 1)])
-def test_an_unfinished_upgrade_from_0_4_keeps_its_siblings(
-    shared_cluster, new_topic, catalog: Any, monkeypatch: pytest.MonkeyPatch, metadata_version: int, rows: int
-) -> None:
-    schema = json.dumps({"type": "object", "properties": {"amount": {"type": "number"}}})
-    topic = new_topic(1, raylog_wal="object", raylog_table_schema=schema)
-    producer = Producer({"bootstrap.servers": shared_cluster.bootstrap})
-    for amount in (1.5, "unknown"):
-        producer.produce(topic, json.dumps({"amount": amount}))
-    assert producer.flush(PATIENCE_S) == 0
-    monkeypatch.setattr(Source, "metadata_version", metadata_version)
-    assert write_round(shared_cluster, catalog, topic) == []
-    assert len(table(catalog, topic)) == rows
-
-
 def test_values_in_avro_name_their_schemas_which_change(shared_cluster, new_topic, catalog: Any) -> None:
     topic = new_topic(1, raylog_wal="object", raylog_table_schema="avro")
     old, new = record_type(amount="int"), record_type(amount="long", city=["null", "string"])

@@ -11,13 +11,10 @@ import trustme
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from raylog.gateway.fetch import leader_requests
-from raylog.gateway.fetch.feed_sources import FeedSources
 from raylog.gateway.zone_cache.frames import Kind
 from raylog.model.limits import Limits
 from raylog.model.limits.leader import LeaderLimits
 from raylog.model.security import ListenerSecurity
-from raylog.protocol.internal.reads import FarFetch
 from raylog.storage.keys import ObjectKind, object_name
 from raylog.storage.reads.extent_cache import ExtentCache
 from tests.harness.cluster import InProcessCluster, running
@@ -183,13 +180,3 @@ def test_a_leaders_own_zone_takes_its_slots_from_its_memory(tmp_path, monkeypatc
         monkeypatch.setattr(cluster.gateway(0)._block_cache._extents, "_store", SimpleNamespace(get=get))
         consume(cluster, "east", "group")
         assert read == ({ObjectKind.UPLOAD} if keeps_slots else {ObjectKind.UPLOAD, ObjectKind.SLOT})
-
-
-def test_a_consumer_whose_client_id_an_earlier_gateway_forwards_gets_its_records_and_no_slot(
-    tmp_path, monkeypatch
-) -> None:
-    monkeypatch.setattr(FeedSources, "is_far", lambda self, leader_id: True)
-    monkeypatch.setattr(leader_requests, "FarFetch", SimpleNamespace(PLANS=FarFetch.SLOT))
-    with two_zones(tmp_path, 1) as cluster:
-        produce(cluster, "west", "east")
-        consume(cluster, "east", "group")

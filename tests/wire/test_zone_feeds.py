@@ -145,14 +145,10 @@ def test_a_gateway_asks_the_leader_itself_if_the_owner_responds_only_to_pings(st
     west.exchange()
 
 
-@pytest.mark.parametrize("refusal", ["declines", "runs an earlier release"])
-def test_a_gateway_follows_the_leader_itself_if_the_owner(start, monkeypatch, refusal):
+def test_a_gateway_follows_the_leader_itself_if_the_owner_declines(start, monkeypatch):
     west = start(plan_s_max=2.0)
-    if refusal == "declines":
-        west.owner()
-        monkeypatch.setattr(Feed, "pass_on", lambda self, poll, respond: respond(Updates(DECLINED)))
-    else:
-        del west.cluster.gateway(west.owner())._peers._listener.handlers[Kind.FEED]
+    west.owner()
+    monkeypatch.setattr(Feed, "pass_on", lambda self, poll, respond: respond(Updates(DECLINED)))
     west.exchange()
     west.follow()
     assert not any(map(west.peer_of, WEST))

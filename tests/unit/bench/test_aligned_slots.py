@@ -7,7 +7,6 @@ import pytest
 from bench.many_nodes.cluster import simulate
 from bench.many_nodes.scenarios import steady_load
 from bench.many_nodes.setup import Setup
-from raylog.gateway.leaders.router import Router
 
 SETUP = Setup(nodes=3, leaders=2, mib_s=24, partitions=6, producers=3, groups=0, members=1, warm_up_s=2, seconds=5)
 
@@ -15,7 +14,7 @@ SETUP = Setup(nodes=3, leaders=2, mib_s=24, partitions=6, producers=3, groups=0,
 @pytest.mark.long
 def test_marked_references_shorten_the_wait_without_more_slots(monkeypatch):
     aligned = simulate(SETUP, partial(steady_load, compacts=False))
-    monkeypatch.setattr(Router, "marks_rounds", False)
+    monkeypatch.setattr("raylog.gateway.uploads.uploader.as_last", lambda reference, _: reference)
     unaligned = simulate(SETUP, partial(steady_load, compacts=False))
     assert aligned["produce: p50, ms"] < 0.9 * unaligned["produce: p50, ms"]
     for figures in (aligned, unaligned):

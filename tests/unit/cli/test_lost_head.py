@@ -38,11 +38,3 @@ def test_status_reports_the_head_and_the_standby_controller(responds, state, sai
     assert ("or replace it: terminate its machine" in shown.err) is not responds
     report = json.loads(cli("status", "--json", "-b", cluster.bootstrap).out)
     assert (report["head_responds"], report["standby_controller"]["state"]) == (responds, state)
-
-
-@pytest.mark.parametrize("command", ["status", "finish --yes"])
-def test_an_upgrade_does_not_wait_for_a_silent_head(command, cli, cluster, monkeypatch):
-    monkeypatch.setattr(reports, "_gcs_responds", AsyncMock(return_value=False))
-    shown = cli("upgrade", *command.split(), "-b", cluster.bootstrap)
-    assert shown.code == 1
-    assert "Ray's head is not responding" in shown.err

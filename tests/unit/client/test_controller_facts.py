@@ -62,7 +62,6 @@ def test_the_head_counts_as_lost_after_two_silent_probes(responses, expected, mo
 @pytest.mark.parametrize(
     ("report", "expected"),
     [
-        pytest.param({}, False, id="earlier version"),
         (status_without_standby("the cluster has one zone"), False),
         (status_without_standby(""), True),
         (standby_status("b", "starting", 0, ()), True),

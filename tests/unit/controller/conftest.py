@@ -13,7 +13,7 @@ from raylog.controller.controller import Controller
 from raylog.controller.metrics import ControllerMetrics
 from raylog.controller.placement.rules import ClusterRules
 from raylog.controller.ports import LeaderSite, Ports
-from raylog.model.admin import Adopted
+from raylog.model.admin import Adopted, LeaderAssignments
 from raylog.model.errors import RetryError
 from raylog.model.ids import LeaderId, LogEpoch
 from raylog.model.limits import Limits
@@ -74,6 +74,13 @@ def endpoint(leader_id: int, log_epoch: int = 1, port: int = 7000) -> LeaderEndp
     )
 
 
+async def full_list(controller: Controller, leader_id: int, log_epoch: int = 1) -> LeaderAssignments:
+    """Poll from a version that no journal reaches, so that the response is no delta."""
+    assignments = await controller.watch_assignment_changes(LeaderId(leader_id), LogEpoch(log_epoch), -1)
+    assert assignments is not None and not assignments.is_delta
+    return assignments
+
+
 async def lead(controller: Controller, leader_id: int, log_epoch: int = 1) -> None:
     """Be a leader that adopts all that it is assigned, until the controller ends."""
     mine = LeaderId(leader_id), LogEpoch(log_epoch)
@@ -82,7 +89,7 @@ async def lead(controller: Controller, leader_id: int, log_epoch: int = 1) -> No
         while True:
             adopted = [Adopted(partition=a.partition, epoch_base=-log_epoch) for a in assignments.partitions]
             await controller.report_adopted(*mine, adopted)
-            assignments = await controller.watch_assignments(*mine, assignments.version) or assignments
+            assignments = await controller.watch_assignment_changes(*mine, assignments.version) or assignments
     except RetryError:
         return
 

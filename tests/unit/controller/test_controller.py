@@ -19,6 +19,7 @@ from raylog.model.limits import Limits
 from raylog.model.limits.controller import ControllerLimits
 from raylog.model.runtime.clock import SystemClock
 from raylog.model.security import AUDIENCE, ISSUER, KEYS_URL, UNVERIFIED_AUDIENCE
+from tests.unit.controller.conftest import full_list
 
 GROUPS = "__consumer_offsets"
 
@@ -125,7 +126,7 @@ async def test_a_restart_preserves_the_metadata_and_does_not_restore_deleted_top
     assert set(after.topics) == {GROUPS, "orders"}
     assert await second.allocate_producer_ids(10) >= ids + 1000
     # A leader that kept running during the restart need not register again.
-    await second.watch_assignments(1, 1, 0)
+    await second.watch_assignment_changes(1, 1, 0)
 
 
 async def test_leaders_with_partitions_are_launched_again_after_a_restart(cluster):
@@ -193,7 +194,6 @@ async def test_a_watcher_with_a_routing_table_receives_only_the_changes(cluster)
     await created(controller)
     await created(controller, "doomed")
     before = await controller.watch_routes(0)
-    assert not before.completes
     await created(controller, "more", 2)
     await controller.delete_topics([TopicSelector(name="doomed")])
     await controller.see_nodes([Node(name="node-b")])
@@ -201,20 +201,16 @@ async def test_a_watcher_with_a_routing_table_receives_only_the_changes(cluster)
     assert delta.touched_topics() == {"more": {0, 1}, "doomed": set()}
     assert (delta.entries_of("brokers"), delta.entries_of("leaders")) == ({gone.broker_id: None}, {})
     assert delta.over(before) == await controller.watch_routes(0)
-    after = await controller.watch_legacy_routes(before.version)
-    assert (after.completes, set(after.topics), after.leaders, after.brokers) == (before.version, {"more"}, {}, ())
-    assert (after.gone.topics, after.gone.brokers) == (("doomed",), (gone.broker_id,))
-    assert after.over(before) == await controller.watch_routes(0)
     # A restarted controller cannot compute changes since older versions, so it sends the full table.
     second = await cluster.restart()
-    assert await second.watch_routes(after.version) == await second.watch_routes(0)
+    assert await second.watch_routes(delta.over(before).version) == await second.watch_routes(0)
 
 
 async def test_a_leaders_poll_returns_none_if_its_assignments_are_unchanged(cluster, leader_endpoint):
     cluster.limits = Limits(controller=ControllerLimits(leader_poll_s_max=0.01))
     controller = await cluster.start(leaders=(2,))
     assignments = await controller.register_leader(leader_endpoint(1))
-    assert await controller.watch_assignments(1, 1, assignments.version) is None
+    assert await controller.watch_assignment_changes(1, 1, assignments.version) is None
 
 
 async def test_a_new_deployment_does_not_route_to_an_earlier_deployments_addresses(cluster):
@@ -298,7 +294,7 @@ async def test_a_leaders_new_log_epoch_is_routed_to_and_older_epochs_are_fenced(
     with pytest.raises(FencedError):
         await controller.register_leader(leader_endpoint(1, log_epoch=6))
     with pytest.raises(FencedError):
-        await controller.watch_assignments(1, 1, 0)
+        await controller.watch_assignment_changes(1, 1, 0)
     with pytest.raises(FencedError):
         await controller.report_adopted(1, 1, [])
     with pytest.raises(FencedError):
@@ -311,7 +307,7 @@ async def test_unknown_and_unregistered_leaders_are_refused(cluster, leader_endp
     with pytest.raises(InvalidError, match="no leader 99"):
         await controller.register_leader(leader_endpoint(99))
     with pytest.raises(RetryError, match="has not registered"):
-        await controller.watch_assignments(1, 1, 0)
+        await controller.watch_assignment_changes(1, 1, 0)
 
 
 async def test_a_leader_learns_of_creation_settings_and_deletion_by_its_assignments(cluster, leader_endpoint):
@@ -319,7 +315,7 @@ async def test_a_leader_learns_of_creation_settings_and_deletion_by_its_assignme
     assignments = await controller.register_leader(leader_endpoint(1))
     assert {a.topic_name for a in assignments.partitions} == {GROUPS}
     creation = asyncio.ensure_future(created(controller))
-    assignments = await controller.watch_assignments(1, 1, assignments.version)
+    assignments = await controller.watch_assignment_changes(1, 1, assignments.version)
     orders = [a for a in assignments.partitions if a.topic_name == "orders"]
     assert len(orders) == 2
     await controller.report_adopted(1, 1, [Adopted(partition=a.partition, epoch_base=-1) for a in orders])
@@ -328,14 +324,17 @@ async def test_a_leader_learns_of_creation_settings_and_deletion_by_its_assignme
     again = await controller.register_leader(leader_endpoint(1))
     assert {a.topic_name: a.adopted for a in again.partitions} == {GROUPS: False, "orders": True}
     await controller.alter_configs([topic_alteration("orders", change("retention.ms", "77"))])
-    assignments = await controller.watch_assignments(1, 1, assignments.version)
+    assignments = await controller.watch_assignment_changes(1, 1, assignments.version)
+    assert assignments.topic_configs == {orders[0].partition.topic_id: {"retention.ms": "77"}}
+    assignments = await full_list(controller, 1)
     assert [a.configs for a in assignments.partitions if a.topic_name == "orders"] == [{"retention.ms": "77"}] * 2
     led = [a.partition for a in assignments.partitions]
     assert await controller.deleted_of(led) == []
     await controller.delete_topics([TopicSelector(topic_id=orders[0].partition.topic_id)])
     assert set(await controller.deleted_of(led)) == {a.partition for a in orders}
-    assignments = await controller.watch_assignments(1, 1, assignments.version)
-    assert {a.topic_name for a in assignments.partitions} == {GROUPS}
+    assignments = await controller.watch_assignment_changes(1, 1, assignments.version)
+    assert set(assignments.removed) == {a.partition for a in orders}
+    assert {a.topic_name for a in (await full_list(controller, 1)).partitions} == {GROUPS}
     # A late report is not an error, and does not restore the topic.
     await controller.report_adopted(1, 1, [Adopted(partition=orders[0].partition, epoch_base=-1)])
     assert "orders" not in (await controller.watch_routes(0)).topics

@@ -9,7 +9,6 @@ import pytest
 from raylog.controller.placement.node import Node
 from raylog.model.admin import Adopted, HandoverOffer, LeaderAssignments, Move, NewTopic, Released
 from raylog.model.errors import FencedError, RetryError
-from raylog.model.features import HANDOVER_CONFIGS_SINCE
 from raylog.model.ids import LeaderId, LogEpoch, TopicPartition
 from raylog.model.limits import Limits
 from raylog.model.limits.controller import ControllerLimits
@@ -49,7 +48,7 @@ async def test_a_partition_goes_from_its_leader_to_the_next(cluster: Any, leader
     controller = await cluster.start(())
     partition = await led(controller, leader_endpoint, 1, 2)
     await order(controller, partition, TWO)
-    one = await controller.watch_assignments(ONE, EPOCH, 0)
+    one = await controller.watch_assignment_changes(ONE, EPOCH, 0)
     assert one.handing_over == (partition,)
     assert partition not in [a.partition for a in one.partitions]
     route = (await controller.watch_routes(0)).topics["t"].partitions[partition.partition]
@@ -57,12 +56,12 @@ async def test_a_partition_goes_from_its_leader_to_the_next(cluster: Any, leader
 
     for _ in range(2):  # reports are repeated
         await controller.report_released(ONE, EPOCH, release(partition))
-    two = await controller.watch_assignments(TWO, EPOCH, 0)
+    two = await controller.watch_assignment_changes(TWO, EPOCH, 0)
     [taken] = [a for a in two.partitions if a.partition == partition]
     source = taken.taken_from
     assert source is not None
     assert (source.leader_id, source.handover, source.leader_epoch, source.epoch_base) == (ONE, HANDOVER, 0, -1)
-    assert (await controller.watch_assignments(ONE, EPOCH, one.version)).handing_over == ()
+    assert (await controller.watch_assignment_changes(ONE, EPOCH, one.version)).handing_over == ()
     assert partition in controller.led_partitions(), "garbage collection must know of it while no log leads it"
     table = await controller.watch_routes(0)
     route = table.topics["t"].partitions[partition.partition]
@@ -81,11 +80,11 @@ async def test_a_leader_keeps_its_partition_until_the_next_one_is_there(cluster:
     controller = await cluster.start(())
     partition = await led(controller, leader_endpoint, 1)
     await order(controller, partition, TWO)
-    one = await controller.watch_assignments(ONE, EPOCH, 0)
+    one = await controller.watch_assignment_changes(ONE, EPOCH, 0)
     assert one.handing_over == ()
     assert partition in [a.partition for a in one.partitions]
     await controller.register_leader(leader_endpoint(2))
-    assert (await controller.watch_assignments(ONE, EPOCH, one.version)).handing_over == (partition,)
+    assert (await controller.watch_assignment_changes(ONE, EPOCH, one.version)).handing_over == (partition,)
 
 
 @pytest.mark.parametrize("comes_back", [False, True])
@@ -98,11 +97,11 @@ async def test_a_leader_keeps_what_was_to_go_to_one_whose_node_is_gone(
     partition = await led(controller, places.get, 1, 2)
     await controller.see_nodes([here, replace(there, start_id="again")] if comes_back else [here])
     await order(controller, partition, TWO)
-    one = await controller.watch_assignments(ONE, EPOCH, 0)
+    one = await controller.watch_assignment_changes(ONE, EPOCH, 0)
     assert one.handing_over == ()
     # It has been started again elsewhere.
     await controller.register_leader(replace(leader_endpoint(2, 2), node_id="node-a"))
-    assert (await controller.watch_assignments(ONE, EPOCH, one.version)).handing_over == (partition,)
+    assert (await controller.watch_assignment_changes(ONE, EPOCH, one.version)).handing_over == (partition,)
 
 
 async def test_every_step_survives_the_controller(cluster: Any, leader_endpoint: Any) -> None:
@@ -113,7 +112,7 @@ async def test_every_step_survives_the_controller(cluster: Any, leader_endpoint:
     one = await controller.register_leader(leader_endpoint(1))
     assert one.handing_over == (), "this controller has not heard of leader 2 yet"
     await controller.register_leader(leader_endpoint(2))
-    one = await controller.watch_assignments(ONE, EPOCH, one.version)
+    one = await controller.watch_assignment_changes(ONE, EPOCH, one.version)
     assert one.handing_over == (partition,)
     await controller.report_released(ONE, EPOCH, release(partition))
     controller = await cluster.restart()
@@ -161,9 +160,9 @@ async def test_nobody_waits_long_for_a_leader_that_does_not_read_and_not_at_all_
     with pytest.raises(RetryError, match="Leader 2 is not responding"):
         await controller.offer_handover(ONE, EPOCH, HANDOVER, [partition])
     assert await controller.watch_offers(TWO, EPOCH, ()) == (), "an offer that was not read is withdrawn"
-    assert not (await controller.watch_assignments(ONE, EPOCH, 0)).handing_over
-    await controller.watch_assignments(TWO, EPOCH, 0)
-    assert (await controller.watch_assignments(ONE, EPOCH, 0)).handing_over == (partition,)
+    assert not (await controller.watch_assignment_changes(ONE, EPOCH, 0)).handing_over
+    await controller.watch_assignment_changes(TWO, EPOCH, 0)
+    assert (await controller.watch_assignment_changes(ONE, EPOCH, 0)).handing_over == (partition,)
 
 
 @pytest.mark.long
@@ -174,10 +173,10 @@ async def test_a_move_continues_if_its_target_is_only_slow_to_read(cluster: Any,
     controller = await cluster.start(())
     partition = await led(controller, leader_endpoint, 1, 2)
     await order(controller, partition, TWO)
-    version = (await controller.watch_assignments(TWO, EPOCH, 0)).version
+    version = (await controller.watch_assignment_changes(TWO, EPOCH, 0)).version
 
     async def poll() -> None:
-        while await controller.watch_assignments(TWO, EPOCH, version) is None:
+        while await controller.watch_assignment_changes(TWO, EPOCH, version) is None:
             pass
 
     polling = asyncio.ensure_future(poll())
@@ -186,7 +185,7 @@ async def test_a_move_continues_if_its_target_is_only_slow_to_read(cluster: Any,
     polling.cancel()
 
 
-async def test_a_partition_returns_to_an_earlier_version_that_releases_it_to_a_dead_target(
+async def test_a_partition_returns_to_a_leader_that_releases_it_to_a_dead_target(
     cluster: Any, leader_endpoint: Any
 ) -> None:
     cluster.limits = Limits(controller=ControllerLimits(offer_s_max=0.01))
@@ -196,7 +195,7 @@ async def test_a_partition_returns_to_an_earlier_version_that_releases_it_to_a_d
     with pytest.raises(RetryError):
         await controller.offer_handover(ONE, EPOCH, HANDOVER, [partition])
     await controller.report_released(ONE, EPOCH, release(partition))
-    assert source_of(await controller.watch_assignments(ONE, EPOCH, 0), partition).handover == HANDOVER
+    assert source_of(await controller.watch_assignment_changes(ONE, EPOCH, 0), partition).handover == HANDOVER
 
 
 async def test_what_changed_after_the_handover_goes_with_the_partition(cluster: Any, leader_endpoint: Any) -> None:
@@ -215,16 +214,11 @@ def source_of(assignments: LeaderAssignments, partition: TopicPartition) -> Any:
     return source
 
 
-@pytest.mark.parametrize("is_upgraded", [True, False])
-async def test_a_handover_comes_with_settings_once_every_leader_can_decode_them(
-    cluster, leader_endpoint, monkeypatch, is_upgraded
-):
-    if not is_upgraded:
-        monkeypatch.setattr("raylog.controller.metadata.metadata_log.METADATA_VERSION", HANDOVER_CONFIGS_SINCE - 1)
+async def test_a_handover_comes_with_settings(cluster, leader_endpoint):
     controller = await cluster.start(())
     configs = {"retention.ms": "-1"}
     partition = await led(controller, leader_endpoint, 1, 2, configs=configs)
     await order(controller, partition, TWO)
-    one = await controller.watch_assignments(ONE, EPOCH, 0)
+    one = await controller.watch_assignment_changes(ONE, EPOCH, 0)
     assert one.handing_over == (partition,)
-    assert one.handover_configs == ({partition.topic_id: configs} if is_upgraded else {})
+    assert one.handover_configs == {partition.topic_id: configs}

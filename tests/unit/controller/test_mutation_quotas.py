@@ -12,16 +12,13 @@ from raylog.controller.admin.topics import Decision
 from raylog.controller.links.replicator import Replicator
 from raylog.controller.metadata.records import (
     ClientQuotasSet,
-    LinkConfigured,
     PartitionsAdded,
     TopicDeleted,
-    as_of,
     encode_records,
 )
 from raylog.controller.metadata.state import MetadataState
 from raylog.model.admin import TopicResult
 from raylog.model.client_quotas import MutationQuota
-from raylog.model.errors import InvalidError
 from raylog.model.replicated import ReplicatedState
 from raylog.model.settings.broker_config import effective
 from tests.harness.clocks import ManualClock
@@ -67,25 +64,8 @@ def test_a_raised_quota_applies_immediately(quotas):
     assert quotas.charge(replace(STRICT, rate=100.0), DELETION) == DELETION
 
 
-@pytest.mark.parametrize(
-    "record",
-    [
-        ClientQuotasSet(entity=(("user", "u"),), quotas={"producer_byte_rate": 1.0, "request_percentage": 1.0}),
-        ClientQuotasSet(entity=(("user", "u"),), quotas={"controller_mutation_rate": 1.0}),
-        ClientQuotasSet(entity=(("ip", None),), quotas={"connection_creation_rate": 1.0}),
-        LinkConfigured(name="old", bootstrap="old:9092", settings={}, topics=(".*",), all_quotas=True),
-    ],
-)
-def test_quotas_other_than_byte_rates_need_a_finished_upgrade(record):
-    with pytest.raises(InvalidError, match="raylog upgrade finish"):
-        as_of([record], 15)
-    assert as_of([record], 16) == [record]
-
-
-@pytest.mark.parametrize(("version", "kept"), [(15, 1), (16, 2)])
-def test_a_standby_can_be_promoted_with_the_quotas_that_its_metadata_version_has(version, kept):
+def test_a_standby_is_promoted_with_all_quotas():
     primarys = ClientQuotasSet(entity=(("user", "u"),), quotas={"producer_byte_rate": 1.0, "request_percentage": 1.0})
-    replicator = Replicator(SimpleNamespace(metadata=SimpleNamespace(planned_version=version)))
+    replicator = Replicator(SimpleNamespace())
     replicator.state = ReplicatedState(settings=encode_records([primarys]).decode())
-    (record,) = as_of(replicator.activation(MetadataState()), version)
-    assert list(record.quotas) == list(primarys.quotas)[:kept]
+    assert list(replicator.activation(MetadataState())) == [primarys]

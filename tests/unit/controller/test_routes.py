@@ -17,7 +17,6 @@ from raylog.coordination.known_cluster import KnownCluster
 from raylog.gateway.leaders.routing import OutOfReach, RouteFollower, RouteIndex
 from raylog.model import route_deltas
 from raylog.model.acls import Acl
-from raylog.model.features import METADATA_VERSION
 from raylog.model.routing import EMPTY_ROUTING_TABLE
 from tests.harness.routes import stale_values, table_differences, unreported
 from tests.unit.controller.metadata.test_state import NAMES, RULES, decide
@@ -33,7 +32,7 @@ class Publisher:
         self.maker = self.new_maker()
 
     def new_maker(self):
-        return RouteMaker(RULES, self.state, self.version, METADATA_VERSION)
+        return RouteMaker(RULES, self.state, self.version)
 
     def apply(self, steps):
         """Apply records, and the steps that ``decide`` knows."""
@@ -46,7 +45,7 @@ class Publisher:
 
     def publish(self, applied, changes):
         self.version += 2
-        self.maker.advance(self.version, applied, changes, METADATA_VERSION)
+        self.maker.advance(self.version, applied, changes)
 
 
 class Subscriber:
@@ -54,13 +53,10 @@ class Subscriber:
         self.routes = RouteFollower(None, None, None, None, own_node="x")
         self.cluster = KnownCluster.of(EMPTY_ROUTING_TABLE)
 
-    def poll(self, maker, form="delta"):
+    def poll(self, maker):
         """Apply the next update and use all derived state. Return the update's size."""
         version = self.routes.table.version
-        if form == "delta":
-            sent = pickle.dumps(maker.delta(version) or maker.table())
-        else:
-            sent = pickle.dumps(maker.legacy_update(version, lists_unchanged=form == "0.1"))
+        sent = pickle.dumps(maker.delta(version) or maker.table())
         self.routes.offer(pickle.loads(sent))
         self.cluster = KnownCluster.of(self.routes.table, self.cluster, self.routes.changes_since(version))
         for name, member in vars(RouteIndex).items():
@@ -100,7 +96,7 @@ def random_steps(rng, state):
 
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 20))])
 def test_state_built_from_deltas_equals_state_built_from_scratch(seed, monkeypatch):
-    """Subscribers lag, some beyond the history, and the controller restarts and changes its release."""
+    """Subscribers lag, some beyond the history, and the controller restarts."""
     monkeypatch.setattr(route_deltas, "_HISTORY_ENTRIES_MAX", 250)
     rng, publisher = Random(seed), Publisher()
     subscribers = [(share, Subscriber(), []) for share in (1, 0.3, 0.1)]
@@ -112,7 +108,7 @@ def test_state_built_from_deltas_equals_state_built_from_scratch(seed, monkeypat
         for share, subscriber, past in subscribers:
             if rng.random() < share:
                 routes = subscriber.routes
-                subscriber.poll(publisher.maker, rng.choice(["delta"] * 6 + ["legacy", "0.1"]))
+                subscriber.poll(publisher.maker)
                 routes.note_out_of_reach(OutOfReach(nodes=frozenset("y" if rng.random() < 0.1 else "")))
                 assert not list(table_differences(routes.table, full))
                 assert not list(stale_values(routes.index))

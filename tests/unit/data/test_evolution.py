@@ -261,11 +261,11 @@ def test_each_topic_follows_its_own_latest_schema():
     assert [(row["b"], row["c"]) for row in found] == [(None, 1), (1, None), (None, None), (None, 1)]
 
 
-def test_workers_of_earlier_releases_can_load_only_a_read_by_name():
-    for follow in (None, False, True):
-        values = decoder([OLD, NEW], follow)
-        decode(values, [])
-        assert (b"raylog.data.evolution" in pickle.dumps(values)) == bool(follow)
+@pytest.mark.parametrize("follow", [None, False, True])
+def test_a_decoder_that_has_been_used_can_be_sent_to_a_worker(follow):
+    values = decoder([OLD, NEW], follow)
+    expected = decode(values, [])
+    assert decode(pickle.loads(pickle.dumps(values)), []) == expected
 
 
 class History:

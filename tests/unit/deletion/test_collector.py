@@ -497,7 +497,7 @@ async def test_the_open_slot_and_the_orphans_at_the_end_of_a_vacant_log_stay(sto
     assert idle.slot > (await latest_checkpoint(store, LOG)).slot
 
 
-async def test_a_deleted_topic_stays_in_its_log_while_the_cluster_can_roll_back(store, clock):
+async def test_a_deleted_topic_stays_in_its_log_while_the_bucket_predates_branches(store, clock):
     await with_metadata(store, BRANCHES_SINCE - 1)
     writer = await Writer(store, clock, Limits()).open()
     await writer.adopt(0)

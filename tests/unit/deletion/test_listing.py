@@ -22,6 +22,7 @@ from raylog.storage.stores.memory_store import MemoryStore
 from raylog.storage.stores.object_store import ObjectMeta
 from raylog.storage.upload import upload_number
 from tests.harness.clocks import ManualClock
+from tests.harness.upload_numbers import stored_upload_number
 
 GRACE_S = 3600
 
@@ -52,7 +53,7 @@ async def fill(store: MemoryStore, clock: ManualClock, rng: random.Random, count
         keys = [
             slot_key(rng.choice(logs), number),
             segment_key(rng.getrandbits(63)),
-            upload_key(upload_number(clock.wall_ms(), rng, is_spread=rng.random() < 0.5)),
+            upload_key(stored_upload_number(clock.wall_ms(), rng, is_spread=rng.random() < 0.5)),
             handover_key(LeaderId(rng.randint(1, 2)), rng.getrandbits(63)),
         ]
         if at % 20 == 0:

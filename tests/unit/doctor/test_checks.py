@@ -213,7 +213,6 @@ CASES: list[tuple[str, Any, str, Any]] = [
         "no catalog",
         tables(fault="Once."),
     ),
-    ("tables-that-fall-behind", tables(behind_s=361), "upgrade the cluster", tables(behind_s=300)),
     ("tables-that-fall-behind", tables(behind_s=361, rejected_records=0), "add CPUs", tables(behind_s=361, fault="No")),
     ("tables-that-fall-behind", tables(behind_s=361, delay_s=1, rejected_records=0), "delay.ms=60000 orders", tables()),
     ("tables-that-hold-records", tables(behind_s=361, held_bytes=2**31), "2.0 GiB", tables(held_bytes=2**31)),
@@ -286,7 +285,6 @@ CASES: list[tuple[str, Any, str, Any]] = [
     ("relay-fallback", relaying(2), "raylog doctor --probe", caused("relay_stragglers", ("app", 2))),
     ("relay-fallback", relaying(2, seen_zones=("b",)), "slow at times", relaying(0.1, seen_zones=("b",))),
     ("relay-fallback", relaying(2, problem="missing"), "2.0 MiB/s fall back to sockets, for $103", relaying()),
-    ("relay-fallback", relaying(2, awaits_upgrade=True), "raylog upgrade finish", relaying()),
     ("relay-fallback", relaying(problem="silent"), "does not respond on 1 node", relaying()),
     ("relay-fallback", relaying(problem="failed", error="No space left"), "No space left", relaying()),
     ("relay-fallback", relaying(write_s=(0.002,), read_s=(0.3,)), "300.0 ms", relaying(write_s=(0.002, 0.002, 0.3))),
@@ -393,18 +391,6 @@ CASES: list[tuple[str, Any, str, Any]] = [
         probed(failed_step=ProbeStep.WRITE),
     ),
     ("leftover-probe-topics", probed(delete_error="No."), "raylog topics delete raylog-probe-1", probed()),
-    (
-        "large-checkpoints",
-        bucket(metadata_version=12, checkpoint_bytes={1: 2**20, 2: 3 * 2**30}),
-        "leader 2 has 3.0 GiB, and the limit is 4.0 GiB",
-        bucket(metadata_version=12, checkpoint_bytes={1: 2**20, 2: 2**30}),
-    ),
-    (
-        "large-checkpoints",
-        bucket(metadata_version=12, checkpoint_bytes={2: 3 * 2**30}),
-        "raylog upgrade finish",
-        bucket(metadata_version=13, checkpoint_bytes={2: 3 * 2**30}),
-    ),
     ("clock-of-the-bucket", bucket(clock_ahead_s=-30.0), "30.0 s behind", bucket(clock_ahead_s=0.5)),
     (
         "bucket-mount-options",
@@ -498,8 +484,8 @@ def test_traffic_between_zones_names_the_largest_clients_and_sums_the_rest() -> 
 
 
 def test_every_cause_of_traffic_between_zones_has_its_own_explanation() -> None:
-    reasons = {caused(cause, ("app", 1)).zone_costs[0].reason for cause in (*Cause, "of a later version")}
-    assert len(reasons) == len(Cause) + 1
+    reasons = {caused(cause, ("app", 1)).zone_costs[0].reason for cause in Cause}
+    assert len(reasons) == len(Cause)
 
 
 def test_clients_outside_their_zone_are_reported_once() -> None:

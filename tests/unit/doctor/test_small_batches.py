@@ -1,15 +1,13 @@
 """The doctor names the senders of small batches, from what the gateways' connections have counted."""
 
 import json
-from dataclasses import asdict
 from types import SimpleNamespace
 
 import pytest
 
 from raylog.doctor.examine import examine
 from raylog.doctor.facts import ClusterFacts
-from raylog.model.load import Producer
-from raylog.model.small_batches import producer_report, reported_small_batches
+from raylog.model.small_batches import producer_report, reported_producers, reported_small_batches
 from tests.unit.gateway.producers.test_watch import World
 
 
@@ -67,11 +65,9 @@ def test_connections_that_have_just_sent_their_first_batch_are_no_finding():
     assert findings(report([("app", "logs", 1, 100)] * 50, connected_s=9.999)) == []
 
 
-def test_gateways_and_tools_of_other_releases_take_part():
+def test_one_report_has_the_producers_and_their_small_batches():
     connections = [("app", "logs", 2000, 100), ("app", "logs", 2000, 100), ("bulk", "logs", 9000, 16_000)]
-    producers, later = sample(connections).producers, report(connections)
-    assert list(map(Producer.of, later)) == producers
-    later[0]["small_batches"][0]["of_a_later_release"] = 1
-    (finding,) = findings(map(asdict, producers), later)
+    assert reported_producers(report(connections)) == sample(connections).producers
+    (finding,) = findings(report(connections), report(connections))
     assert "800 batches a second of 100 bytes on 4 connections" in finding.evidence
     assert "bulk" not in finding.evidence

@@ -29,8 +29,8 @@ from raylog.model.routing import (
     TopicRoute,
 )
 from raylog.model.security import OPEN, ListenerSecurity
-from raylog.protocol.internal.connection import ERROR_BIT, OFFER_BIT, decode_chain, decode_origin, has_error
-from raylog.protocol.internal.feed import Poll
+from raylog.protocol.internal.connection import ERROR_BIT, OFFER_BIT, decode_origin, has_error
+from raylog.protocol.internal.feed import DECLINED, Poll, Updates
 from raylog.protocol.internal.requests import read_leader_request
 from raylog.protocol.internal.writes import is_batch_table
 from raylog.protocol.transport.framing import FrameProtocol
@@ -113,7 +113,7 @@ class Controller:
 
 Script = Callable[[Any, Any], Any | Awaitable[Any]]
 """(head, request) -> a response entity, None for no response, or an awaitable of either. If the script has a
-``publisher``, that gets the polls of the feed. Otherwise they are plain fetches, as for an earlier release."""
+``publisher``, that gets the polls of the feed. Otherwise the leader declines them."""
 
 
 class ScriptedLeader:
@@ -182,8 +182,6 @@ class _LeaderConnection(FrameProtocol):
         if (origin := decode_origin(frame)) is not None:
             self.origin = origin
             return
-        if decode_chain(frame) is not None:
-            return
         if is_batch_table(frame):
             for rows in requests_in(frame):
                 head, request = as_request(list(rows.values()))
@@ -191,15 +189,13 @@ class _LeaderConnection(FrameProtocol):
                 self._start(self._answer_rows(rows, self.leader.script(head, request)))
             return
         head, request = decode_request(frame)
-        publisher = getattr(self.leader.script, "publisher", None)
-        if (
-            publisher
-            and head.api_key == 1
-            and isinstance(poll := read_leader_request(frame, request_head(frame)), Poll)
-        ):
-            publisher.serve(poll, lambda updates: self.write(updates.encode(head.correlation_id)))
+        if head.api_key == 1 and isinstance(poll := read_leader_request(frame, request_head(frame)), Poll):
+            if publisher := getattr(self.leader.script, "publisher", None):
+                publisher.serve(poll, lambda updates: self.write(updates.encode(head.correlation_id)))
+            else:
+                self.write(Updates(DECLINED).encode(head.correlation_id))
             return
-        if head.correlation_id & OFFER_BIT:  # respond like a version without compression
+        if head.correlation_id & OFFER_BIT:  # respond without accepting it
             self.leader.compression_offers += 1
             nothing = OffsetForLeaderEpochResponse(throttle_time=NO_THROTTLE, topics=())
             self.write(encode_response(head.correlation_id, nothing))

@@ -123,7 +123,7 @@ class FakeController:
         await self.may_answer.wait()
         return self.stale_answers.pop(0) if self.stale_answers else self.assignments
 
-    async def watch_assignments(
+    async def watch_assignment_changes(
         self, leader_id: LeaderId, log_epoch: LogEpoch, version: int, load: LoadReport | None = None
     ) -> LeaderAssignments:
         if load is not None:

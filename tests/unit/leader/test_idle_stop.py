@@ -84,15 +84,6 @@ async def test_a_transaction_coordinator_refuses_while_it_loads(cluster, kit):
     assert agrees(cluster)
 
 
-async def test_a_controller_of_an_earlier_version_never_hears_that_the_leader_is_idle(cluster, kit):
-    await cluster.lead(kit.assignment(0))
-    await become_idle(cluster)
-    await cluster.controller.assign(kit.assignment(0), kit.assignment(1))
-    await cluster.controller.until(lambda: kit.assignment(1).partition in cluster.controller.adopted)
-    assert cluster.parts.loads.is_idle
-    assert {load.idle_s for load in cluster.controller.loads} == {0}
-
-
 async def test_a_series_of_topic_deletions_shares_a_checkpoint_for_which_the_leader_stays(cluster, kit):
     client = await cluster.lead(*map(kit.assignment, range(6)))
     checkpoints, clock = cluster.parts.checkpoints, cluster.parts.environment.clock

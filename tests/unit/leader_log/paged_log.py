@@ -73,7 +73,6 @@ class PagedLog:
             PageReader(self.store, cache_bytes=0),
             SimpleNamespace(allows=lambda *_: True, guard=lambda *_: nullcontext()),
         )
-        self.sealer.is_enabled = True
 
     async def _hold(self, event):
         self.pending.append(event)

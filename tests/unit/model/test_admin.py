@@ -2,10 +2,9 @@
 
 import copy
 import pickle
-from dataclasses import dataclass, fields
+from dataclasses import fields
 from uuid import UUID
 
-from raylog.model import admin
 from raylog.model.admin import Assignment, LeaderAssignments, TakenFrom
 from raylog.model.ids import TopicId, TopicPartition
 from raylog.model.links import Link
@@ -33,9 +32,7 @@ def test_assignments_arrive_as_they_were_in_their_order():
         broker_configs={"num.partitions": "3"},
         links=(Link(name="old", bootstrap="k:9092"),),
         next_producer_id=1 << 33,
-        seals_rows=True,
         handover_configs={TopicId(UUID(int=3)): {"retention.ms": "-1"}},
-        offers_deltas=True,
         is_delta=True,
         removed=(TopicPartition(TopicId(UUID(int=4)), 0),),
         topic_configs={TopicId(UUID(int=5)): {}},
@@ -47,21 +44,6 @@ def test_assignments_arrive_as_they_were_in_their_order():
     assert copy.deepcopy(sent) == sent
     nothing = LeaderAssignments(version=1, partitions=())
     assert pickle.loads(pickle.dumps(nothing)) == nothing
-
-
-def test_an_appended_field_reaches_only_the_versions_that_know_it(monkeypatch):
-    @dataclass(frozen=True, slots=True, kw_only=True)
-    class Later(LeaderAssignments):
-        appended: int = 3
-
-    common = {"version": 1, "partitions": (assignment(1, 4, taken_from=TakenFrom(2, 9, 3, -1)), assignment(1, 5))}
-    of_this_version = pickle.dumps(LeaderAssignments(**common))
-    with monkeypatch.context() as later_version:
-        later_version.setattr(admin, "LeaderAssignments", Later)
-        of_later_version = pickle.dumps(Later(**common, appended=0))
-        assert pickle.loads(of_later_version) == Later(**common, appended=0)
-        assert pickle.loads(of_this_version) == Later(**common, appended=3)
-    assert pickle.loads(of_later_version) == LeaderAssignments(**common)
 
 
 def test_thousands_of_partitions_of_a_topic_take_a_few_bytes_each():

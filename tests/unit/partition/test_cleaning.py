@@ -136,13 +136,6 @@ def test_objects_that_cannot_be_read_are_left_alone():
     assert plan(index(MERGED_ROW, SLOT_ROW), avoid={(LEADER, 8)}) is not None
 
 
-def test_a_plan_from_an_earlier_leader_has_no_producers():
-    sent = plan(index(MERGED_ROW, SLOT_ROW))
-    received = CleaningPlan.__new__(CleaningPlan)
-    received.__setstate__(sent.__getstate__()[:6])
-    assert received == sent
-
-
 Entry = tuple[int, bool]
 """A key, and whether it has a value."""
 

@@ -71,8 +71,8 @@ def test_impossible_ranges_are_refused(ranges: list[ObjectRange]) -> None:
         decode_read_plan(encode_read_plan(ranges))
 
 
-def test_a_newer_version_is_refused() -> None:
-    with pytest.raises(CorruptError, match="reads 1 to 4"):
+def test_an_unknown_version_is_refused() -> None:
+    with pytest.raises(CorruptError, match="unknown version 5"):
         decode_read_plan(b"RLRP\x05\x00\x00")
 
 
@@ -98,7 +98,7 @@ def test_ranges_that_follow_each_other_in_an_object_are_one() -> None:
 
 
 @pytest.mark.parametrize(("delta", "version"), [(2**32 - 1, 1), (2**32, 4), (2**62, 4)])
-def test_only_a_range_over_a_long_gap_needs_an_upgraded_gateway(delta: int, version: int) -> None:
+def test_only_a_range_over_a_long_gap_needs_the_long_layout(delta: int, version: int) -> None:
     ranges = (ObjectRange("segments/1", 64, 200, 7, 7 + delta),)
     encoded = encode_read_plan(ranges)
     assert is_read_plan(encoded) and (encoded[4], decode_read_plan(encoded)) == (version, ranges)

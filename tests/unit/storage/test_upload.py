@@ -1,7 +1,6 @@
 """Uploads and references: what a gateway puts, and what it sends in the place of a batch."""
 
 import contextlib
-import re
 from collections import Counter
 from random import Random
 from uuid import UUID
@@ -20,6 +19,7 @@ from raylog.storage.reads.read_plan import is_read_plan
 from raylog.storage.reference import Reference, decode_reference, encode_reference, is_reference
 from raylog.storage.slot_format import RECORD_BYTES, SlotKind, decode_footer, decode_header, meta_from_tail
 from raylog.storage.upload import UploadBatch, encode_upload, upload_number, uploaded_at_ms
+from tests.harness.upload_numbers import stored_upload_number
 
 A, B = (TopicPartition(TopicId(UUID(int=7)), number) for number in range(2))
 
@@ -58,9 +58,10 @@ NOW_MS = 1_800_000_000_000
 @pytest.mark.parametrize("is_spread", [True, False])
 def test_a_number_says_when_its_writer_began_and_fits_an_index_row(is_spread: bool):
     rng = Random(1)
-    numbers = {upload_number(NOW_MS, rng, is_spread=is_spread) for _ in range(200)}
+    numbers = {stored_upload_number(NOW_MS, rng, is_spread=is_spread) for _ in range(200)}
     assert len(numbers) == 200 and {uploaded_at_ms(number) for number in numbers} == {NOW_MS}
     assert max(numbers) < 2**63
+    assert {object_name(upload_key(number)).kind for number in numbers} == {ObjectKind.UPLOAD}
 
 
 def test_stored_numbers_keep_their_meaning():
@@ -74,14 +75,6 @@ def test_uploads_of_one_time_begin_differently():
     rng = Random(1)
     keys = Counter(upload_key(upload_number(NOW_MS + at, rng))[: len("uploads/0123")] for at in range(64_000))
     assert len(keys) >= 64 and max(keys.values()) < 64_000 / 32
-
-
-def test_an_earlier_version_sees_such_an_upload_as_one_of_its_own():
-    """It lists, keeps and deletes them by keys of this form (Raylog 0.1, ``raylog/storage/keys.py``)."""
-    for is_spread in (True, False):
-        key = upload_key(upload_number(NOW_MS, Random(1), is_spread=is_spread))
-        assert re.fullmatch(r"uploads/[0-9]{20}", key, re.ASCII)
-        assert object_name(key).kind is ObjectKind.UPLOAD
 
 
 def test_a_reference_comes_back():

@@ -8,8 +8,6 @@ import pytest
 
 pytest.importorskip("pyiceberg")
 
-from raylog.controller.metadata.records import TopicConfigured, as_of
-from raylog.model.errors import InvalidError
 from raylog.model.settings.topic_config import effective
 from raylog.tables.lacking_columns import lacking_columns
 from raylog.tables.rows.changes import UNAVAILABLE
@@ -18,7 +16,7 @@ from raylog.tables.rows.layout import Layout
 from tests.harness.json_values import connect_struct, envelope
 from tests.harness.keyed_records import keyed
 from tests.harness.schema_registry import avro, record_type
-from tests.harness.tables import OWNER, duckdb_with_iceberg, offsets_in, open_tables, records
+from tests.harness.tables import duckdb_with_iceberg, offsets_in, open_tables, records
 from tests.unit.tables.test_json_records import DAY, INTEGER, TIME, filled
 
 NUMBER = {"type": "number"}
@@ -317,10 +315,3 @@ def test_a_sibling_takes_over_from_its_dropped_column(catalog):
     write(catalog, [{"a": 1}])
     assert query(catalog, "SELECT sum(a) FROM t") == [(100.5,)]
     assert not evidence(catalog)
-
-
-@pytest.mark.parametrize("setting", [{"json": "double-numbers"}, {"siblings": "never"}])
-def test_the_options_wait_for_the_end_of_an_upgrade(setting):
-    configs = {f"raylog.table.{name}": value for name, value in setting.items()}
-    with pytest.raises(InvalidError, match="raylog upgrade finish"):
-        as_of([TopicConfigured(topic_id=OWNER.topic_id, configs=configs)], 14)

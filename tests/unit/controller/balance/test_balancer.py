@@ -14,6 +14,7 @@ from raylog.model.ids import LeaderId, LogEpoch, TopicPartition
 from raylog.model.limits import Limits
 from raylog.model.limits.controller import BalanceLimits
 from raylog.model.load import LoadReport, PartitionLoad
+from tests.unit.controller.conftest import full_list
 
 EPOCH = LogEpoch(1)
 LIMITS = Limits(balance=BalanceLimits(move_bytes_min=1000, move_partitions_min=100, moves_max=3))
@@ -57,11 +58,12 @@ class Leaders:
 
     async def _poll(self, leader_id: LeaderId, load: LoadReport | None = None) -> None:
         version = self.assigned[leader_id].version
-        polling = asyncio.ensure_future(self.controller.watch_assignments(leader_id, EPOCH, version, load))
+        polling = asyncio.ensure_future(self.controller.watch_assignment_changes(leader_id, EPOCH, version, load))
         for _ in range(20):
             await asyncio.sleep(0)
         if polling.done():
-            self.assigned[leader_id] = polling.result() or self.assigned[leader_id]
+            if polling.result():
+                self.assigned[leader_id] = await full_list(self.controller, leader_id, EPOCH)
         else:
             polling.cancel()
         await asyncio.gather(polling, return_exceptions=True)

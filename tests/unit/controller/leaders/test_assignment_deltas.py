@@ -53,7 +53,7 @@ async def test_a_move_names_one_partition(world):
     assert (taken.partition, taken.taken_from.handover) == (moved, 7)
 
 
-@pytest.mark.parametrize("reason", ["earlier leader", "new controller", "long journal"])
+@pytest.mark.parametrize("reason", ["new controller", "long journal"])
 async def test_the_full_list_replaces_a_delta(world, cluster, monkeypatch, reason):
     controller, full = world
     monkeypatch.setattr(assignments, "_SPARE_ITEMS", 0)
@@ -63,6 +63,5 @@ async def test_the_full_list_replaces_a_delta(world, cluster, monkeypatch, reaso
         controller = await cluster.restart()
     for value in range(len(full.partitions) if reason == "long journal" else 0):
         await configure(controller, value)
-    poll = controller.watch_assignments if reason == "earlier leader" else controller.watch_assignment_changes
-    update = await poll(1, 1, full.version)
+    update = await controller.watch_assignment_changes(1, 1, full.version)
     assert not update.is_delta and len(update.partitions) == len(full.partitions)

@@ -165,12 +165,6 @@ async def test_a_leader_that_refuses_stays_live_and_is_asked_again(world):
     assert world.ender.ended == [1]
 
 
-async def test_a_leader_of_an_earlier_version_is_not_stopped(world):
-    await world.controller.watch_assignments(LeaderId(1), EPOCH, 0, LoadReport(idle_s=60.0))
-    await world.run_round()
-    assert world.ender.ended == []
-
-
 async def test_a_process_that_registers_during_the_stop_is_started_again(world, leader_endpoint):
     world.ender.may_end.clear()
     await world.suspend(1)

@@ -56,7 +56,7 @@ class Linked:
 
     async def version(self, leader_id=None):
         leader = LeaderId(leader_id or self.topic.partitions[0].leader_id), LogEpoch(1)
-        return (await self.controller.watch_assignments(*leader, -1)).version
+        return (await self.controller.watch_assignment_changes(*leader, -1)).version
 
     async def report(self, version=None, topic="orders", **values):
         topic = self.metadata.durable.topic(topic)

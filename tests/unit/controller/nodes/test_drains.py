@@ -328,7 +328,7 @@ async def test_a_node_is_cleared_again_after_its_leader_has_restarted_to_release
     assert [leader_id for leader_id, _ in await cluster.launcher.wait_for(3)] == [1, 2, 2]
     nodes.calls.clear()
     assignments = await controller.register_leader(replace(endpoint(2), node_id="b"))
-    poll = asyncio.create_task(controller.watch_assignments(2, 1, assignments.version))  # confirms the release
+    poll = asyncio.create_task(controller.watch_assignment_changes(2, 1, assignments.version))  # confirms the release
     await nodes.called(("clear", "b", 2))
     poll.cancel()
 

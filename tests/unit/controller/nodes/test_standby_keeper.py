@@ -10,7 +10,6 @@ from prometheus_client import CollectorRegistry
 
 from raylog.controller.context import Context
 from raylog.controller.controller import Controller
-from raylog.controller.metadata.records import ClusterCreated, encode_records
 from raylog.controller.metrics import ControllerMetrics
 from raylog.controller.nodes.drains import start_scale_down
 from raylog.controller.placement.node import Node
@@ -18,10 +17,7 @@ from raylog.controller.placement.rules import ClusterRules
 from raylog.controller.ports import Ports
 from raylog.model.admin import ConfigAlteration, ConfigChange, NewTopic
 from raylog.model.errors import FencedError, RetryError
-from raylog.model.features import STANDBY_CONTROLLER_SINCE
 from raylog.model.limits import Limits
-from raylog.storage.checkpoint import NO_WRITER, Checkpoint, write_checkpoint
-from raylog.storage.keys import METADATA_PREFIX
 from raylog.storage.stores.memory_store import MemoryStore
 from tests.harness.clocks import LoopClock, in_virtual_time
 
@@ -240,17 +236,6 @@ async def test_the_setting_stops_and_starts_all_processes():
             change = ConfigChange(key=SETTING, op=0, value=value)
             await settle(controller.alter_configs([ConfigAlteration(resource_type=BROKER, name="", changes=(change,))]))
             assert [ray.running, await state(controller)] == expected
-
-
-@in_virtual_time
-async def test_the_standby_waits_for_the_end_of_an_upgrade():
-    ray, store = Ray(), MemoryStore(LoopClock())
-    earlier = encode_records([ClusterCreated(cluster_id="old")], STANDBY_CONTROLLER_SINCE - 1)
-    await write_checkpoint(store, METADATA_PREFIX, Checkpoint(slot=1, epoch=1, writer_id=NO_WRITER, state=earlier))
-    async with serving(ray, nodes("a b c"), store=store) as controller:
-        assert (ray.running, await state(controller)) == ("", "the upgrade is not finished")
-        await settle(controller.finish_upgrade())
-        assert ray.running == "b b/0 c/0"
 
 
 @in_virtual_time

@@ -18,7 +18,6 @@ from raylog.controller.partners.loads import ZoneLoads
 from raylog.controller.placement.node import Node
 from raylog.controller.placement.node_leaders import shown_brokers
 from raylog.gateway.leaders.routing import RouteIndex
-from raylog.model.features import PARTNERS_SINCE
 from raylog.model.limits import Limits
 from raylog.model.limits.units import MIB
 from raylog.model.load import GatewayLoad
@@ -31,7 +30,6 @@ from tests.harness.clocks import LoopClock, in_virtual_time
 class World:
     """A keeper, its metadata and nodes with one gateway each. A node's broker and leader have its number."""
 
-    version = PARTNERS_SINCE
     quota = 1.0
 
     def __init__(self, zones):
@@ -215,15 +213,11 @@ async def test_a_report_returns_the_means_of_its_node_and_zone():
     assert await world.reports.report_gateway("2", 0, 0.0) is None
 
 
-async def test_partners_begin_with_the_upgrade_and_end_with_the_deployment(cluster, monkeypatch):
+async def test_partners_end_with_the_deployment(cluster):
     nodes = [Node(name=str(n), zone="ab"[n % 2], mounts={"file": ""}) for n in range(4)]
-    with monkeypatch.context() as patch:
-        patch.setattr("raylog.controller.metadata.metadata_log.METADATA_VERSION", PARTNERS_SINCE - 1)
-        controller = await cluster.start((), nodes=nodes)
+    controller = await cluster.start((), nodes=nodes)
     for node in nodes:
         await controller.register_broker(node.name, node.name, 9092, node.zone)
-    assert not (await controller.watch_routes(0)).partners
-    await controller.finish_upgrade()
     await controller.allocate_producer_ids(1)  # waits for the next slot
     assert len((await controller.watch_routes(0)).partners) == 4
     assert not (await (await cluster.restart(deployment_id="two")).watch_routes(0)).partners

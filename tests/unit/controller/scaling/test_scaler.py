@@ -15,6 +15,7 @@ from raylog.model.limits import Limits
 from raylog.model.limits.controller import BalanceLimits, ScalingLimits
 from raylog.model.load import LoadReport, PartitionLoad
 from raylog.model.routing import LeaderEndpoint
+from tests.unit.controller.conftest import full_list
 
 LIMITS = Limits(
     balance=BalanceLimits(leader_bytes_max=1000),
@@ -92,7 +93,7 @@ class Leaders:
         await self.controller.report_gateway(self.nodes[leader_id], 0, self.gateways_cpu)
         known = self.assigned[leader_id]
         parts = tuple(PartitionLoad(a.partition, self.load, 0.0, 0.0) for a in known.partitions if a.topic_name == "t")
-        call = self.controller.watch_assignments(leader_id, EPOCH, known.version, LoadReport(partitions=parts))
+        call = self.controller.watch_assignment_changes(leader_id, EPOCH, known.version, LoadReport(partitions=parts))
         polling = asyncio.ensure_future(call)
         for _ in range(10):
             await asyncio.sleep(0)
@@ -100,7 +101,8 @@ class Leaders:
             polling.cancel()
             await asyncio.gather(polling, return_exceptions=True)
             return
-        known = self.assigned[leader_id] = polling.result() or known
+        if polling.result():
+            known = self.assigned[leader_id] = await full_list(self.controller, leader_id, EPOCH)
         self.base += 2
         fresh = [Adopted(partition=a.partition, epoch_base=self.base) for a in known.partitions if not a.adopted]
         await self.controller.report_adopted(leader_id, EPOCH, fresh)

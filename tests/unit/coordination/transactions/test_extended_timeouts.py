@@ -3,13 +3,8 @@
 from dataclasses import replace
 
 import pytest
-from kio.schema.describe_transactions.v0.request import DescribeTransactionsRequest as KafkasRequest
-from kio.serial import entity_reader
 
 from raylog.coordination.transactions.coordinator import ProducerWaited
-from raylog.protocol.guard import MAX_ELEMENTS, entity_guard
-from raylog.protocol.kafka.transactions import DescribeTransactionsRequest
-from raylog.protocol.wire import encode_request, request_head
 from tests.harness import transaction_requests as requests
 
 ID = "payments"
@@ -96,13 +91,3 @@ def test_recent_timeouts_are_listed_only_on_request(driver):
     driver.write_markers()
     driver.producer()
     assert (listed(5_000), listed(2_000), listed(0)) == ([(10_000, 3_000)], [], [(0, 0)])
-
-
-def test_an_earlier_release_reads_a_report_as_a_plain_request():
-    report = DescribeTransactionsRequest(
-        transactional_ids=(ID,), producer_id=7, producer_epoch=1, waited_ms=900, window_ms=1_000
-    )
-    frame = b"".join(encode_request(report, correlation_id=1))[4:]
-    start = request_head(frame).body_start
-    readable, _ = entity_guard(KafkasRequest, MAX_ELEMENTS)(frame, start)
-    assert entity_reader(KafkasRequest)(readable, start)[0] == KafkasRequest(transactional_ids=(ID,))

@@ -8,7 +8,6 @@ import pytest
 
 from raylog.gateway.broker.cluster_view import broker_for, partition_view
 from raylog.gateway.leaders.routing import OutOfReach, RouteIndex
-from raylog.model.features import PARTNERS_SINCE
 from raylog.model.ids import BrokerId, LeaderId, LogEpoch, TopicId
 from raylog.model.partners import shard_of
 from raylog.model.routing import EMPTY_ROUTING_TABLE, BrokerEndpoint, LeaderEndpoint, PartitionRoute, TopicRoute
@@ -28,7 +27,6 @@ BROKERS = (broker(1, "east"), broker(2, "east"), broker(3, "west"), broker(4, No
 TABLE = replace(
     EMPTY_ROUTING_TABLE, brokers=BROKERS, leaders={number: leader(number, f"n{number}") for number in range(1, 6)}
 )
-EARLIER = replace(TABLE, metadata_version=PARTNERS_SINCE - 1)
 
 
 def sent_to(leader_id, zone, place=0, table=TABLE):
@@ -45,8 +43,7 @@ def test_in_the_leaders_zone_clients_are_sent_to_its_own_node():
     assert sent_to(3, "west") == 3
 
 
-def test_during_an_upgrade_clients_of_another_zone_are_spread_over_the_brokers_there():
-    assert {sent_to(3, "east", place, EARLIER) for place in range(10)} == {1, 2}
+def test_clients_of_another_zone_are_sent_to_a_broker_there():
     assert sent_to(1, "west", 7) == 3
     assert sent_to(4, "west") == 3
 

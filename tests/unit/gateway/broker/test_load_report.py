@@ -1,14 +1,13 @@
 """A gateway's reports of its CPU usage."""
 
 import asyncio
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 
 import pytest
 
 from raylog.gateway.broker.load_report import report_load
 from raylog.gateway.leaders.work_meter import WorkMeter
 from raylog.model.errors import RetryError
-from raylog.model.features import PARTNERS_SINCE
 from raylog.model.limits.controller import BalanceLimits
 from raylog.model.load import ProcessUsage
 from raylog.model.routing import EMPTY_ROUTING_TABLE
@@ -69,9 +68,7 @@ async def test_the_next_report_makes_up_for_a_lost_one() -> None:
     assert await World([0.0, 8.0, 8.0], away=1).run() == pytest.approx([0.4])
 
 
-@pytest.mark.parametrize("version", [PARTNERS_SINCE - 1, PARTNERS_SINCE])
-async def test_a_controller_that_may_be_of_an_earlier_release_gets_only_the_cpu_usage(version) -> None:
+async def test_the_controller_also_gets_the_load() -> None:
     world = World([0.0, 8.0])
-    world.table = replace(world.table, metadata_version=version)
     await world.run()
-    assert (world.load is None) == (version < PARTNERS_SINCE)
+    assert world.load is not None

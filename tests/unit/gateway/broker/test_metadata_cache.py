@@ -94,7 +94,6 @@ def random_change(rng, routes):
             with_topic(routes, name, configs={"min.insync.replicas": str(n)} if n > 1 else {}),
             changed(routes, leaders=routes.table.leaders | {n: leader(n, number)}),
             changed(routes, partners={(n, "a"): tuple(rng.choices((2, 4, 9), k=rng.choice((1, 32))))}),
-            changed(routes, metadata_version=12 + min(n, 2)),
             changed(routes, brokers=BROKERS[:number]),
             changed(routes, broker_configs={"min.insync.replicas": str(n)}),
             replace(routes, out_of_reach=OutOfReach(nodes=frozenset({f"n{n}"}))),

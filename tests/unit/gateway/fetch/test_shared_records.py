@@ -70,18 +70,14 @@ def test_a_member_gets_whole_batches_unless_it_has_a_strict_limit(is_strict: boo
     assert found.scan == Scan(0, last, ((0, last),))
 
 
-@pytest.mark.parametrize(
-    ("reads_ahead", "delivered_end", "last"), [(True, 0, 9), (True, 4, 13), (True, 99, 19), (False, 99, 9)]
-)
-def test_a_read_of_delivered_offsets_is_extended_if_the_coordinator_applies_the_limit(
-    reads_ahead: bool, delivered_end: int, last: int
-) -> None:
+@pytest.mark.parametrize(("delivered_end", "last"), [(0, 9), (4, 13), (99, 19)])
+def test_a_read_of_delivered_offsets_is_extended(delivered_end: int, last: int) -> None:
     reading = ShareCursor(TopicPartition(UUID(int=1), 0))
     reading.delivered_end = delivered_end
     response = SimpleNamespace(
         error_code=ErrorCode.none, records=batch(0, 50), aborted_transactions=(), last_stable_offset=50
     )
-    wanted = WANTED._replace(records_max=10, is_strict=True, reads_ahead=reads_ahead)
+    wanted = WANTED._replace(records_max=10, is_strict=True)
     found = shared_records._records(reading, 0, response, wanted)
     assert (found.scan.last, found.records_max) == (last, 10)
 

@@ -7,9 +7,7 @@ import pytest
 from kio.schema.errors import ErrorCode
 
 from raylog.gateway.handlers import served_apis
-from raylog.model.features import METADATA_VERSION_MIN
 from raylog.model.ids import VIRTUAL_ID_STEP, BrokerId
-from raylog.protocol.internal.versions import NEWER_GROUPS
 from raylog.protocol.wire import decode_response, encode_response, request_head
 
 
@@ -71,10 +69,3 @@ async def test_a_client_that_reached_somebody_else_begins_again(desk, cluster_id
     answer = await desk.ask(18, 5, **client, cluster_id=cluster_id, node_id=node_id)
     assert answer.error_code is error
     assert bool(answer.api_keys) == (error is ErrorCode.none)
-
-
-async def test_groups_that_an_upgrade_brings_are_shown_after_its_end(desk) -> None:
-    desk.controller.change(metadata_version=METADATA_VERSION_MIN)
-    answer = await desk.ask(18, 4, client_software_name="a", client_software_version="1")
-    assert {api.api_key for api in answer.api_keys} == served_apis().keys() - NEWER_GROUPS
-    assert {feature.name for feature in answer.finalized_features} == {"metadata.version", "transaction.version"}

@@ -8,7 +8,6 @@ import pytest
 from kio.schema.errors import ErrorCode
 
 from raylog.gateway.producers.lag import ProducerLag
-from raylog.model.features import BATCH_TABLES_SINCE
 from raylog.model.ids import LeaderId
 from raylog.model.load import weight
 from raylog.model.partners import first_place, shard_of
@@ -19,12 +18,6 @@ from raylog.protocol.messages import make, request_types, response_types
 from raylog.protocol.values import NO_THROTTLE, ms
 
 BATCH = encode_batch([Record(key=b"k", value=b"v", timestamp_ms=1)])
-
-
-@pytest.fixture(params=[BATCH_TABLES_SINCE, BATCH_TABLES_SINCE - 1], ids=["tables", "older leaders"])
-async def world(world, request):
-    world.controller.publish(metadata_version=request.param)
-    return world
 
 
 def produce(parts, *, version=9, acks=-1, timeout_ms=30_000, ids=None):

@@ -6,13 +6,14 @@ from types import SimpleNamespace
 from kio.schema.errors import ErrorCode
 
 from raylog.gateway.producers.watch import QUEUE_TIME
-from raylog.model.load import PRODUCER_RESOURCE, Producer, by_client
+from raylog.model.load import PRODUCER_RESOURCE, by_client
+from raylog.model.small_batches import reported_producers
 from raylog.protocol.messages import request_types
 from raylog.protocol.values import i8
 from tests.unit.gateway.handlers.test_telemetry import gauge, push, pushed, subscribe
 
 TOLD = [
-    {"client_id": "a", "host": "h", "bytes_per_s": 5.0, "connections": 2, "of_a_later_version": 1},
+    {"client_id": "a", "host": "h", "bytes_per_s": 5.0, "connections": 2},
     {"client_id": "b", "host": "h", "bytes_per_s": 1.0, "waiting_s": 20.0},
     {"client_id": "a", "host": "h", "bytes_per_s": 6.0, "connections": 1, "topic": "orders"},
 ]
@@ -29,7 +30,7 @@ async def test_what_gateways_have_told_is_shown_as_json(desk, monkeypatch) -> No
     )
     [result] = (await desk.ask(32, 1, resources=(resource,), include_synonyms=False)).results
     assert result.error_code is ErrorCode.none
-    waiting, busy = by_client(map(Producer.of, json.loads(result.configs[0].value)))
+    waiting, busy = by_client(reported_producers(json.loads(result.configs[0].value)))
     assert waiting.client_id == "b"
     assert (busy.bytes_per_s, busy.connections, busy.topic) == (11.0, 3, "orders")
 

@@ -7,15 +7,14 @@ from unittest.mock import patch
 
 import pytest
 import uvloop
-from kio.schema.offset_for_leader_epoch.v4.response import OffsetForLeaderEpochResponse
 
 from raylog.gateway.leaders.leader_channel import Lane
 from raylog.model.errors import StaleRouteError
 from raylog.model.ids import LeaderId
 from raylog.model.limits.gateway import GatewayLimits
-from raylog.protocol.internal.connection import encode_ping
-from raylog.protocol.values import NO_THROTTLE
+from tests.harness.batch_tables import send_row
 from tests.unit.gateway.conftest import World
+from tests.unit.gateway.handlers.test_produce import BATCH, log
 
 _LEADER = LeaderId(1)
 
@@ -24,14 +23,14 @@ _LEADER = LeaderId(1)
 @pytest.mark.parametrize("iterations", range(6))
 def test_a_request_for_a_restarted_leader_gets_its_response_or_fails_unsent(tmp_path, run, iterations):
     async def check(world: World) -> None:
-        leader = await world.leader(1, lambda *_: OffsetForLeaderEpochResponse(throttle_time=NO_THROTTLE, topics=()))
+        leader = await world.leader(1, log())
         await world.settled()
         channels = world.gateway._leaders.channels
         channels._lost_at_s[_LEADER] = math.inf  # the restart stays expected, however slow the machine is
         channel = channels.channel(_LEADER, Lane.PRODUCE)
-        first = channel.send(encode_ping, chain=channel.new_chain().number)
+        first = send_row(channel, BATCH)
         await time_out(channel.connecting, iterations)
-        await channels.channel(_LEADER, Lane.PRODUCE).send(encode_ping)
+        await send_row(channels.channel(_LEADER, Lane.PRODUCE), BATCH)
         assert first.done(), "a later request has overtaken it"
         assert (type(first.exception()), len(leader.requests)) in [(type(None), 2), (StaleRouteError, 1)]
         assert channel.budget.taken_bytes == 0

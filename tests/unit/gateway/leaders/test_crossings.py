@@ -38,10 +38,10 @@ def test_clients_with_ever_new_ids_do_not_grow_the_tally():
 def test_a_burst_is_averaged_and_then_forgotten():
     tally = Crossings(entries_max=3)
     assert rows(tally) == []
-    tally.add(Cause.UPGRADE, "app", "orders", 600)
+    tally.add(Cause.PRODUCE_WAL, "app", "orders", 600)
     for _ in range(6):
         tally.close_window(10.0)
-    assert rows(tally) == [("upgrade", "app", "orders", 10.0)]
+    assert rows(tally) == [(Cause.PRODUCE_WAL, "app", "orders", 10.0)]
     tally.close_window(10.0)
     assert rows(tally) == []
 

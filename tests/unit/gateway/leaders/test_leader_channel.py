@@ -26,9 +26,10 @@ from raylog.model.errors import RetryError, StaleRouteError, UnansweredError
 from raylog.model.ids import LeaderId, LogEpoch
 from raylog.model.routing import LeaderEndpoint
 from raylog.model.runtime.clock import SystemClock
-from raylog.protocol.internal.connection import encode_ping
 from raylog.protocol.values import ms
 from raylog.protocol.wire import decode_response
+from tests.harness.batch_tables import send_row
+from tests.unit.gateway.handlers.test_produce import BATCH, log
 
 _OFFSETS = (23, 4)
 """OffsetForLeaderEpoch's key and version."""
@@ -87,26 +88,26 @@ async def test_requests_sent_while_connecting_arrive_in_order(world, router):
 
 
 async def test_a_chain_is_not_sent_if_one_of_its_requests_expired_while_connecting(world, router):
-    leader = await world.leader(1, lambda *_: OffsetForLeaderEpochResponse(throttle_time=ms(0), topics=()))
+    leader = await world.leader(1, log())
     await world.settled()
     channel = router._channels.channel(LeaderId(1), Lane.PRODUCE)
-    chain = channel.new_chain().number
-    responses = [channel.send(encode_ping, timeout_s=timeout_s, chain=chain) for timeout_s in (1.0, None)]
+    chain = channel.new_chain()
+    responses = [send_row(channel, BATCH, chain=chain, deadline_s=deadline_s) for deadline_s in (1.0, float("inf"))]
     channel.expire(float("inf"))
     outcomes = await asyncio.gather(*responses, return_exceptions=True)
     assert list(map(type, outcomes)) == [RetryError, StaleRouteError]
     assert router.budget(LeaderId(1)).taken_bytes == 0
-    await router._channels.channel(LeaderId(1), Lane.PRODUCE).send(encode_ping)
+    await send_row(router._channels.channel(LeaderId(1), Lane.PRODUCE), BATCH)
     assert len(leader.requests) == 1
 
 
 async def test_a_new_produce_connection_has_the_same_sender_and_a_higher_number(world, router):
-    leader = await world.leader(1, lambda *_: OffsetForLeaderEpochResponse(throttle_time=ms(0), topics=()))
+    leader = await world.leader(1, log())
     await world.settled()
     origins = []
     for _ in range(2):
         channel = router._channels.channel(LeaderId(1), Lane.PRODUCE)
-        await channel.send(encode_ping, chain=channel.new_chain().number)
+        await send_row(channel, BATCH)
         origins.append(max(connection.origin for connection in leader.connections))
         channel.fail("The test has closed the connection.")
     assert origins[0].sender == origins[1].sender
@@ -480,7 +481,7 @@ async def test_a_coordinator_is_found_only_if_its_leader_accepts_connections(wor
     assert (found.error_code, found.node_id, found.port) == (ErrorCode.none, 1, world.gateway.port)
 
 
-async def test_a_leader_of_an_earlier_version_ignores_the_offer_of_compression_and_gets_plain_requests(make_world):
+async def test_a_leader_in_another_zone_gets_one_offer_of_compression_and_plain_requests_until_it_accepts(make_world):
     world = await make_world(zone="east")
     router = world.gateway._server.services.leaders.router
     world.controller.publish(brokers=(replace(world.controller.table.brokers[0], rack="west"),))

@@ -8,16 +8,14 @@ from raylog.gateway.leaders.leader_channel import SUSPENDED_S
 from raylog.gateway.leaders.produce_channel import ProduceChannel
 from raylog.gateway.producers import delivery
 from raylog.gateway.producers.sender import ProduceSender, _Flight
-from raylog.model.features import BATCH_TABLES_SINCE
 from raylog.protocol.values import to_ms
 from tests.unit.gateway.handlers.test_produce import BATCH, log, produce
 
 UNACKNOWLEDGED = produce({("t", 0): BATCH}, acks=0, timeout_ms=5_000)
 ACKNOWLEDGED = produce({("t", 0): BATCH})
-BOTH_VERSIONS = pytest.mark.parametrize("version", [BATCH_TABLES_SINCE, BATCH_TABLES_SINCE - 1])
 
 
-async def gated(world, version=BATCH_TABLES_SINCE):
+async def gated(world):
     """Return the leader of topic "t", and the event for which its responses wait."""
     gate = asyncio.Event()
 
@@ -25,7 +23,6 @@ async def gated(world, version=BATCH_TABLES_SINCE):
         await gate.wait()
         return log()(head, request)
 
-    world.controller.publish(metadata_version=version)
     leader = await world.leader(1, script)
     await world.topic("t", [1, 1])
     return leader, gate
@@ -36,10 +33,9 @@ async def assert_is_served(client):
     assert (await client.receive())[0] == number
 
 
-@BOTH_VERSIONS
-async def test_a_pause_beyond_every_timeout_loses_nothing(make_world, version):
+async def test_a_pause_beyond_every_timeout_loses_nothing(make_world):
     world = await make_world(leader_bytes_max=1)
-    leader, gate = await gated(world, version)
+    leader, gate = await gated(world)
     client = await world.client()
     client.send(*[UNACKNOWLEDGED] * 5)
     await leader.received(1)
@@ -50,9 +46,8 @@ async def test_a_pause_beyond_every_timeout_loses_nothing(make_world, version):
     assert len(leader.requests) == 6
 
 
-@BOTH_VERSIONS
-async def test_the_leader_does_not_apply_the_clients_timeout(world, version):
-    leader, _ = await gated(world, version)
+async def test_the_leader_does_not_apply_the_clients_timeout(world):
+    leader, _ = await gated(world)
     (await world.client()).send(UNACKNOWLEDGED)
     await leader.received(1)
     assert to_ms(leader.requests[0].timeout) == 300_000
@@ -79,9 +74,8 @@ async def test_stopping_another_clients_late_batch_loses_nothing(world, monkeypa
     await assert_is_served(client)
 
 
-@BOTH_VERSIONS
-async def test_the_batches_of_a_dead_leader_end(world, version):
-    leader, _ = await gated(world, version)
+async def test_the_batches_of_a_dead_leader_end(world):
+    leader, _ = await gated(world)
     client = await world.client()
     client.send(UNACKNOWLEDGED)
     await leader.received(1)
@@ -90,10 +84,9 @@ async def test_the_batches_of_a_dead_leader_end(world, version):
     await world.until(lambda: not world.gateway._server._shared.in_flight.taken_bytes)
 
 
-@BOTH_VERSIONS
-async def test_the_batches_of_a_hung_leader_end(world, version, monkeypatch):
+async def test_the_batches_of_a_hung_leader_end(world, monkeypatch):
     monkeypatch.setattr(delivery, "_ACKS_0_TIMEOUT_MS", 20)
-    await gated(world, version)
+    await gated(world)
     client = await world.client()
     client.send(UNACKNOWLEDGED, UNACKNOWLEDGED)
     assert await client.is_closed()

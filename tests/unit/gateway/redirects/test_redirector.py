@@ -12,7 +12,6 @@ import pytest
 from raylog.gateway.leaders.routing import OutOfReach, RouteFollower
 from raylog.gateway.redirects.redirector import Redirector, Redirects
 from raylog.model.broker_switches import SwitchNotice, Wait
-from raylog.model.features import CUTS_SINCE
 from raylog.model.routing import EMPTY_ROUTING_TABLE, BrokerEndpoint, LeaderEndpoint, PartitionRoute, TopicRoute
 from raylog.protocol.transport.framing import FrameProtocol
 
@@ -41,7 +40,6 @@ class Gateway:
         partitions = (PartitionRoute(leader_id=leader_id, epoch_base=0, adopted=True),)
         topic = TopicRoute(topic_id=UUID(int=1), name="events", configs={}, partitions=partitions)
         sections = {"brokers": BROKERS, "leaders": LEADERS, "topics": {"events": topic}} | sections
-        sections["metadata_version"] = CUTS_SINCE
         self.routes.offer(replace(EMPTY_ROUTING_TABLE, version=self.routes.table.version + 1, **sections))
 
     def write(self, now_s, sequence=1, producer_id=1):

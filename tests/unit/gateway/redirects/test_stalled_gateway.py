@@ -10,7 +10,6 @@ from raylog.gateway.redirects.order import Hold, Sample
 from raylog.gateway.redirects.switches import Switches
 from raylog.model.broker_switches import SwitchNotice
 from raylog.model.errors import RetryError
-from raylog.model.features import CUTS_SINCE
 from raylog.model.routing import BrokerEndpoint
 from tests.harness.clocks import LoopClock, in_virtual_time, stall
 
@@ -39,7 +38,7 @@ class Controller:
 
 async def end_of_a_hold(*, delay_s, stall_s):
     """Return the effects that end the hold of a partition that moved long ago. The gateway stalls during a call."""
-    table = SimpleNamespace(metadata_version=CUTS_SINCE, brokers=(_OWN,))
+    table = SimpleNamespace(brokers=(_OWN,))
     placement, clock = SimpleNamespace(is_enabled=True, routes=SimpleNamespace(table=table)), LoopClock()
     switches, ended = Switches(_OWN, 0, placement, Controller(delay_s), clock), asyncio.Queue()
 

@@ -18,7 +18,6 @@ from raylog.gateway.uploads.node_uploads import NodeUploads
 from raylog.gateway.uploads.writer import UploadWriter
 from raylog.gateway.zone_cache.peers import ZonePeers
 from raylog.model.errors import CorruptError, InvalidError
-from raylog.model.features import METADATA_VERSION
 from raylog.model.ids import TopicPartition
 from raylog.model.routing import EMPTY_ROUTING_TABLE
 from raylog.model.runtime.logs import role_logger
@@ -78,12 +77,12 @@ class Sibling:
         self._store, self._clock, self._rng = store, zone.clock, Random(index)
         controller, log = ControllerClient(zone.seat), role_logger("gateway")
         routes = RouteFollower(controller, zone.clock, self._rng, log)
-        routes.offer(replace(EMPTY_ROUTING_TABLE, version=1, metadata_version=METADATA_VERSION))
+        routes.offer(replace(EMPTY_ROUTING_TABLE, version=1))
         shared = {"clock": zone.clock, "limits": zone.limits, "metrics": GatewayMetrics(self.registry, ())}
         self.peers = ZonePeers(controller=controller, routes=routes, other_nodes=None, log=log, **shared)
         writer = UploadWriter(
             store=store,
-            router=SimpleNamespace(spreads_uploads=True, own_broker=None),
+            router=SimpleNamespace(own_broker=None),
             grace_s=3600,
             clock=zone.clock,
             rng=self._rng,

@@ -8,7 +8,6 @@ from kio.schema.errors import ErrorCode
 
 from raylog.gateway.zone_cache.ranges import PIECE_BYTES
 from raylog.model.errors import RetryError
-from raylog.model.features import METADATA_VERSION_MIN, PARTNERS_SINCE, UPLOADS_SPREAD_SINCE, ZONE_PATHS_SINCE
 from raylog.model.ids import BrokerId, TopicPartition
 from raylog.model.limits import Limits
 from raylog.model.routing import BrokerEndpoint
@@ -114,7 +113,7 @@ async def test_records_with_invalid_timestamps_go_directly_to_the_leader(far, st
     assert (records_of(leader.requests[0]), store.puts) == ([sent], 0)
 
 
-@pytest.mark.parametrize("version", [3, 9, 13])
+@pytest.mark.parametrize([3, 9, 13])
 async def test_a_reference_goes_to_the_leader_once_the_batch_is_in_the_bucket(far, store, version):
     leader = await far.leader(1, log(40))
     topic_id = await far.topic("t", [1], **BY_BUCKET)
@@ -185,18 +184,15 @@ async def test_topics_with_uploads_disabled_or_unsupported_go_directly_to_their_
         ({"message_timestamp_before_max_ms": str(2**50)}, MAY_BE_STAMPED | OLDEST_CHECKED),
     ],
 )
-async def test_topics_that_need_flags_are_uploaded_once_the_upgrade_is_finished(far, configs, flags):
+async def test_topics_that_need_flags_are_uploaded_with_them(far, configs, flags):
     leader = await far.leader(1, log())
     await far.topic("t", [1], **BY_BUCKET, **configs)
     await far.topic("plain", [1], **BY_BUCKET)
     client = await far.client()
     keyed = encode_batch([Record(key=b"k", value=b"v", timestamp_ms=1)])
-    for version in (ZONE_PATHS_SINCE - 1, ZONE_PATHS_SINCE):
-        far.controller.publish(metadata_version=version)
-        await far.settled()
-        await client.ask(produce({("t", 0): keyed, ("plain", 0): keyed}))
-    (direct,), (plain,), (flagged, _) = map(records_of, leader.requests)
-    assert (direct, decode_reference(plain).flags, decode_reference(flagged).flags) == (keyed, 0, flags)
+    await client.ask(produce({("t", 0): keyed, ("plain", 0): keyed}))
+    ((flagged, plain),) = map(records_of, leader.requests)
+    assert (decode_reference(flagged).flags, decode_reference(plain).flags & ~URGENT) == (flags, MAY_BE_STAMPED)
 
 
 LARGE = batch(b"v", 700_000)
@@ -252,20 +248,15 @@ async def test_a_producers_batches_keep_their_order_when_the_path_switches_on_an
 
 
 @pytest.mark.parametrize(
-    ("trigger", "version", "is_urgent", "has_age"),
+    ("trigger", "is_urgent", "has_age"),
     [
-        (Trigger.BLOCKED, ZONE_PATHS_SINCE, True, False),
-        (Trigger.BLOCKED, ZONE_PATHS_SINCE - 1, False, False),
-        (Trigger.INTERVAL, PARTNERS_SINCE, False, True),
-        (Trigger.INTERVAL, PARTNERS_SINCE - 1, False, False),
-        (Trigger.OTHER, PARTNERS_SINCE, False, False),
+        (Trigger.BLOCKED, True, False),
+        (Trigger.INTERVAL, False, True),
+        (Trigger.OTHER, False, False),
     ],
 )
-async def test_the_last_reference_tells_each_leader_when_to_flush(
-    far, monkeypatch, trigger, version, is_urgent, has_age
-):
+async def test_the_last_reference_tells_each_leader_when_to_flush(far, monkeypatch, trigger, is_urgent, has_age):
     leaders = [await far.leader(number, log()) for number in (1, 2)]
-    far.controller.publish(metadata_version=version)
     await far.topic("t", [1, 2, 1, 2], **BY_BUCKET)
     client = await far.client()
     monkeypatch.setattr(UploadPace, "cut", lambda *_, **__: trigger)
@@ -377,17 +368,11 @@ async def test_transient_bucket_failures_are_retried(far, store):
     assert len([found async for found in store.list(UPLOADS_PREFIX)]) == 1
 
 
-async def test_uploads_spread_once_the_clusters_upgrade_is_finished(far, store):
-    """Leaders of an earlier version would miscalculate the age of uploads with spread keys."""
+async def test_uploads_spread_over_key_prefixes(far):
     leader = await far.leader(1, log())
     await far.topic("t", [1], **BY_BUCKET)
-    client = await far.client()
-    for version in (METADATA_VERSION_MIN, UPLOADS_SPREAD_SINCE - 1, UPLOADS_SPREAD_SINCE):
-        far.controller.publish(metadata_version=version)
-        await far.settled()
-        await client.ask(produce({("t", 0): BATCH}))
-    numbers = [decode_reference(records_of(request)[0]).upload for request in leader.requests]
-    assert [number >= 2**62 for number in numbers] == [False, False, True]
+    await (await far.client()).ask(produce({("t", 0): BATCH}))
+    assert decode_reference(records_of(leader.requests[0])[0]).upload >= 2**62
 
 
 @pytest.mark.parametrize("store_ahead_s", [-(10**7), 10**7])

@@ -6,7 +6,6 @@ from random import Random
 
 import pytest
 
-from raylog.model.features import PARTNERS_SINCE
 from raylog.model.partners import SHARDS
 from raylog.model.routing import EMPTY_ROUTING_TABLE, BrokerEndpoint, LeaderEndpoint
 from raylog.storage import keys
@@ -32,11 +31,10 @@ def split(leader, brokers):
     return tuple(Random(leader + 100 * brokers[0]).choices(brokers, k=SHARDS))
 
 
-def assign(members, partners, metadata_version=PARTNERS_SINCE):
+def assign(members, partners):
     table = replace(
         EMPTY_ROUTING_TABLE,
         version=members[0].routes.table.version + 1,
-        metadata_version=metadata_version,
         brokers=tuple(
             BrokerEndpoint(broker_id=n, host="", port=0, rack=name, node_id=f"node-{n}")
             for name, nodes in ZONES.items()
@@ -96,7 +94,7 @@ async def test_the_objects_of_a_lost_partner_take_one_get(zone, fault):
 
 
 @in_a_zone
-async def test_partners_move_no_segment_and_nothing_during_an_upgrade(zone):
+async def test_partners_move_no_segment(zone):
     members = await zone.start(len(EAST))
     segments = [keys.segment_key(number) for number in range(50)]
     fresh = [key for node in NODES for key, _, _ in write(zone, members, node)]
@@ -105,8 +103,6 @@ async def test_partners_move_no_segment_and_nothing_during_an_upgrade(zone):
         return [member.peers.owns(key) for key in objects for member in members]
 
     hashed_segments, hashed_fresh = owners(segments), owners(fresh)
-    assign(members, mutual, PARTNERS_SINCE - 1)
-    assert owners(fresh) == hashed_fresh
     assign(members, mutual)
     assert owners(fresh) != hashed_fresh
     assert owners(segments) == hashed_segments

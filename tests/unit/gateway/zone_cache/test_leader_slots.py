@@ -8,7 +8,6 @@ import pytest
 from raylog.gateway.leaders import leader_channels
 from raylog.gateway.leaders.leader_channel import Lane
 from raylog.gateway.zone_cache.leader_slots import read_from_leader
-from raylog.model.features import PARTNERS_SINCE
 from raylog.storage.keys import leader_prefix, slot_key
 from raylog.storage.reads.extent_cache import Extent
 
@@ -21,7 +20,7 @@ async def world(make_world):
     world = await make_world(zone="east")
     (own,) = world.controller.table.brokers
     others = [replace(own, broker_id=n, node_id=f"node-{n}", rack=rack) for n, rack in ((2, "east"), (3, "west"))]
-    world.controller.publish(brokers=(own, *others), metadata_version=PARTNERS_SINCE)
+    world.controller.publish(brokers=(own, *others))
     await world.leader(1, lambda *_: None)
     await world.settled()
     return world

@@ -11,7 +11,6 @@ from raylog.gateway.zone_cache import peers
 from raylog.gateway.zone_cache.frames import Kind
 from raylog.gateway.zone_cache.owners import Owners
 from raylog.model.errors import RetryError
-from raylog.model.features import ZONE_PATHS_SINCE
 from raylog.model.routing import GatewayEndpoint
 from raylog.protocol.handshake import ClusterSecret
 from raylog.storage.keys import segment_key
@@ -153,16 +152,6 @@ async def test_a_gateway_with_a_wrong_secret_is_no_peer(zone):
         await member.ping_all()
     assert (first.live, second.live, stranger.live) == ({"node-1"}, {"node-0"}, set())
     assert stranger.metric("raylog_gateway_peer_failures_total") > 0
-
-
-@in_a_zone
-async def test_a_gateway_calls_the_controller_only_once_the_upgrade_is_finished(zone):
-    (first,) = await zone.start(1)
-    second = await zone.join("node-1", metadata_version=ZONE_PATHS_SINCE - 1)
-    assert not first.live | second.live
-    second.routes.offer(replace(second.routes.table, version=2, metadata_version=ZONE_PATHS_SINCE))
-    await asyncio.sleep(SETTLE_S)
-    assert (first.live, second.live) == ({"node-1"}, {"node-0"})
 
 
 @in_a_zone

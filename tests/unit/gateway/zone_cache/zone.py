@@ -20,7 +20,6 @@ from raylog.gateway.zone_cache.frames import Kind
 from raylog.gateway.zone_cache.peers import ZonePeers
 from raylog.gateway.zone_cache.shared_cache import SharedCache
 from raylog.model.errors import NotFoundError, RetryError
-from raylog.model.features import METADATA_VERSION
 from raylog.model.limits import Limits
 from raylog.model.limits.gateway import GatewayLimits
 from raylog.model.routing import EMPTY_ROUTING_TABLE, GatewayEndpoint
@@ -79,13 +78,13 @@ class CountingBucket:
 class Member:
     """One gateway's part in the zone."""
 
-    def __init__(self, zone: Zone, node: str, secret: ClusterSecret, metadata_version: int) -> None:
+    def __init__(self, zone: Zone, node: str, secret: ClusterSecret) -> None:
         self.process = Process(zone.loop, node, node)
         self.process.on_death.append(lambda: zone.network.drop(self.process))
         self.registry = CollectorRegistry()
         controller, log = ControllerClient(zone.seat), role_logger("gateway")
         self.routes = RouteFollower(controller, zone.clock, Random(1), log)
-        self.routes.offer(replace(EMPTY_ROUTING_TABLE, version=1, metadata_version=metadata_version))
+        self.routes.offer(replace(EMPTY_ROUTING_TABLE, version=1))
         shared = {"clock": zone.clock, "limits": zone.limits, "metrics": GatewayMetrics(self.registry, ())}
         nodes = OtherNodes(host=node, secret=secret)
         self.peers = ZonePeers(controller=controller, routes=self.routes, other_nodes=nodes, log=log, **shared)
@@ -165,8 +164,8 @@ class Zone:
         context = SimpleNamespace(metadata=_Changes(), clock=self.clock, rng=Random(process.number), limits=Limits())
         process.role = GatewayDirectory(context)
 
-    async def join(self, node: str, secret: ClusterSecret = SECRET, metadata_version: int = METADATA_VERSION) -> Member:
-        member = Member(self, node, secret, metadata_version)
+    async def join(self, node: str, secret: ClusterSecret = SECRET) -> Member:
+        member = Member(self, node, secret)
         await asyncio.sleep(SETTLE_S)
         return member
 

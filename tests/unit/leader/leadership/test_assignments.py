@@ -3,14 +3,14 @@
 import asyncio
 from dataclasses import replace
 from typing import Any
-from unittest.mock import AsyncMock, patch
+from unittest.mock import patch
 from uuid import UUID
 
 import pytest
 from kio.schema.errors import ErrorCode
 
 from raylog.model.admin import LeaderAssignments
-from raylog.model.errors import CorruptError, FencedError, RetryError
+from raylog.model.errors import CorruptError, FencedError
 from tests.unit.leader.client import Client
 
 
@@ -206,15 +206,3 @@ async def test_a_delta_visits_only_the_partitions_that_it_names(cluster: Any, ki
     assert asyncio.current_task() not in scanners
     led = {hosted.partition: hosted.configs for hosted in partitions}
     assert led == {kept.partition: {}, new.partition: {}, changed.partition: {"retention.ms": "5"}}
-
-
-async def test_leader_returns_to_full_lists_when_the_controller_is_rolled_back(cluster: Any, kit: Any) -> None:
-    controller = cluster.controller
-    await controller.assign(kit.assignment(0))
-    controller.stale_answers = [replace(controller.assignments, offers_deltas=True)]
-    controller.watch_assignment_changes = AsyncMock(side_effect=RetryError("The controller runs an earlier version."))
-    await cluster.start(leader_limits={"register_backoff_s_max": 0.001})
-    await controller.until(lambda: len(controller.registered) == 2)
-    await controller.assign(kit.assignment(0), kit.assignment(1))
-    await controller.until(lambda: kit.assignment(1).partition in controller.adopted)
-    controller.watch_assignment_changes.assert_awaited_once()

@@ -135,7 +135,6 @@ async def test_sealed_rows_are_protected(log):
         await log.write(*ages_days)
         await log.merge(2)
     compaction = log.cluster.parts.maintenance.compaction
-    compaction.allow_pages()
     await compaction._sealer.seal([Settled(log.core.partition, 2, 7, 3, 1)])
     assert log.core.index.sealed is not None
     assert [await log.start_at(minute * MINUTE_MS) for minute in (59, 60, 70, 80)] == [0, 2, 4, 7]

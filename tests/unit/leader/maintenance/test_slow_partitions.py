@@ -131,7 +131,6 @@ async def test_a_table_holds_its_part_of_a_merged_row(log):
 async def test_a_sealed_row_expires_on_time_and_the_later_ones_stay_sealed(log):
     await log.write(*(range(first, first + 3) for first in range(0, 15, 3)))
     compaction = log.cluster.parts.maintenance.compaction
-    compaction.allow_pages()
     await compaction._sealer.seal([Settled(log.hosted.partition, 3, 11, 3, 1)])
     await log.restart({"retention.ms": 30 * DAY_MS})
     assert await log.first_offset(36 * DAY_MS + 1) == 7

@@ -87,7 +87,6 @@ async def test_compaction_stops_for_the_failing_partition_only(cluster, kit, bre
 async def test_sealing_stops_for_the_failing_partition_only(cluster, kit, break_partition_1, target):
     cores = await filled(cluster, kit, NO_MERGING)
     break_partition_1(*target, lambda first, *_: [first.partition])
-    cluster.parts.maintenance.compaction.allow_pages()
     await cluster.parts.maintenance.compaction.run_due_jobs()
     assert [core.index.sealed is not None for core in cores] == [True, False, True]
     assert stopped(cluster) == [("1", "index paging", "OverflowError")]

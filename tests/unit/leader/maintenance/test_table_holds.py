@@ -113,7 +113,6 @@ async def test_the_hold_is_exact_within_index_pages(cluster, kit, bound, offset,
     cluster.limits = replace(cluster.limits, index=index, compaction=CompactionLimits(interval_s=3600, run_bytes_min=1))
     await with_rows(cluster, kit, TABLE, 8)
     await cluster.parts.checkpoints.write()
-    cluster.parts.maintenance.compaction.allow_pages()
     await cluster.parts.maintenance.compaction.run_due_jobs()
     assert cluster.parts.partitions[kit.assignment().partition].core.index.is_sealed(start)
     await configure(cluster, kit, EXPIRED | TABLE | {"raylog.table.hold.bytes": str(bound)})

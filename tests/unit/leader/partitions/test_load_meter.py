@@ -153,9 +153,3 @@ def test_a_leader_that_gets_a_fifth_of_a_core_reports_that_it_is_saturated(bench
     bench.used = ProcessUsage(7.0, 1000, waiting_s=8.0)
     report = pickle.loads(pickle.dumps(bench.report_after(10)))
     assert (report.cpu, report.demand) == (0.1, 1.0)
-
-
-def test_earlier_releases_see_no_partition_in_the_new_fields_and_may_omit_them():
-    build, (topics, *others) = LoadReport(cpu=0.5, demand=1.0, uploaded_bytes=9.0).__reduce__()
-    assert not any(numbers for numbers, _ in topics.values())
-    assert build({}, *others) == LoadReport(cpu=0.5)

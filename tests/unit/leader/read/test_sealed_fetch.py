@@ -6,7 +6,7 @@ import pytest
 from kio.schema.errors import ErrorCode
 
 from raylog.model.limits.leader import CompactionLimits, IndexLimits
-from raylog.protocol.internal.reads import PLAN_IDS
+from raylog.protocol.internal.reads import FarFetch
 from raylog.storage.keys import segment_key
 from raylog.storage.reads.read_plan import decode_read_plan
 
@@ -25,7 +25,6 @@ async def client(cluster, kit):
     for _ in range(8):
         await client.ask(kit.produce_request({0: kit.batch(b"x"), 1: kit.batch(b"y")}))
     await cluster.parts.checkpoints.write()
-    cluster.parts.maintenance.compaction.allow_pages()
     await cluster.parts.maintenance.compaction.run_due_jobs()
     return client
 
@@ -34,7 +33,7 @@ def planned_offsets(partition):
     return [at for each in decode_read_plan(partition.records) for at in range(each.first_offset, each.last_offset + 1)]
 
 
-@pytest.mark.parametrize("client_id", ["gateway", *sorted(PLAN_IDS)])
+@pytest.mark.parametrize("client_id", ["gateway", FarFetch.PLANS.value])
 async def test_a_fetch_ends_with_the_page_that_has_its_aborted_transactions(kit, client, client_id):
     client.client_id = client_id
     request = kit.fetch_request({0: 2, 1: 4}, isolation_level=1, min_bytes=10_000, max_wait_ms=60_000)

@@ -10,12 +10,10 @@ from raylog.model.runtime.clock import SystemClock
 from raylog.protocol.internal.connection import (
     CHAIN_MAX,
     Origin,
-    decode_chain,
     decode_origin,
-    encode_chain,
     encode_origin,
 )
-from raylog.protocol.wire import decode_request, encode_request
+from raylog.protocol.wire import encode_request
 
 
 def only(response: Any) -> Any:
@@ -49,17 +47,9 @@ async def test_pipelined_requests_get_offsets_in_the_order_sent(cluster: Any, ki
     assert kit.values_of(fetched.responses[0].partitions[0].records) == [b"%d" % n for n in range(50)]
 
 
-def test_a_leader_without_chains_takes_a_chain_frame_for_an_empty_request() -> None:
-    frame = encode_chain(CHAIN_MAX)[4:]
-    _, request = decode_request(frame)
-    assert (request.acks, request.topic_data, decode_chain(frame)) == (0, (), CHAIN_MAX)
-
-
-def test_a_leader_without_chains_takes_an_origin_frame_for_an_empty_request() -> None:
+def test_an_origin_frame_has_the_sender_and_the_connections_number() -> None:
     origin = Origin(b"gateway", CHAIN_MAX)
-    frame = encode_origin(origin)[4:]
-    _, request = decode_request(frame)
-    assert (request.acks, request.topic_data, decode_origin(frame)) == (0, (), origin)
+    assert decode_origin(encode_origin(origin)[4:]) == origin
 
 
 @pytest.mark.parametrize("was_used", [True, False])

@@ -30,9 +30,10 @@ from raylog.storage.reference import (
     encode_reference,
 )
 from raylog.storage.store_clock import store_now_ms
-from raylog.storage.upload import UploadBatch, encode_upload, upload_number
+from raylog.storage.upload import UploadBatch, encode_upload
 from tests.harness.clocks import ManualClock
 from tests.harness.later_store import LaterStore
+from tests.harness.upload_numbers import stored_upload_number
 
 from .test_produce import only
 
@@ -55,7 +56,7 @@ class Gateway:
 
     async def upload(self, *batches: bytes, age_ms: int = 0, is_spread: bool = True, flags: int = 0) -> list[bytes]:
         """Upload the batches and return references to them."""
-        number = upload_number(self.store._clock.wall_ms() - age_ms, self.rng, is_spread=is_spread)
+        number = stored_upload_number(self.store._clock.wall_ms() - age_ms, self.rng, is_spread=is_spread)
         parts = [UploadBatch(self.partition, records, read_header(records)) for records in batches]
         content, positions = encode_upload(number, self.rng.randbytes(16), parts)
         await self.store.put_if_absent(upload_key(number), content)
@@ -140,7 +141,7 @@ async def test_a_successor_recovers_references_from_slots_and_from_a_checkpoint(
 
 @pytest.mark.long
 async def test_a_partition_can_mix_uploads_with_spread_and_unspread_keys(cluster: Any, kit: Any) -> None:
-    """Some uploads were written before an upgrade was finalised, and some after. All are read and counted as data."""
+    """Some uploads were written before metadata version 8, and some after. All are read and counted as data."""
     client = await cluster.lead(kit.assignment())
     gateway = Gateway(cluster, kit)
     for number in range(6):

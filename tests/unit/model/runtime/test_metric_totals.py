@@ -46,7 +46,7 @@ def merge(folder):
     merge_exited(folder, lambda pid: pid == RUNNING)
 
 
-def test_exited_processes_leave_one_file_of_each_kind_which_earlier_releases_can_read(tmp_path):
+def test_exited_processes_leave_one_file_of_each_kind_in_the_librarys_format(tmp_path):
     running = run_process(tmp_path, RUNNING)
     for turn in range(3):
         for pid in (2, 3):  # the ids are used again
@@ -64,15 +64,12 @@ def test_exited_processes_leave_one_file_of_each_kind_which_earlier_releases_can
     assert os.listdir(tmp_path) == names
 
 
-def test_a_running_process_of_an_earlier_release_keeps_its_mapped_file(tmp_path, monkeypatch):
+def test_a_mapped_file_that_an_earlier_release_has_left_is_merged(tmp_path, monkeypatch):
     monkeypatch.setenv("PROMETHEUS_MULTIPROC_DIR", str(tmp_path))
-    running, exited = values.MultiProcessValue(lambda: RUNNING), values.MultiProcessValue(lambda: 2)
-    record(running)
-    record(exited, 10)
-    merge(tmp_path)
-    record(running)
+    record(values.MultiProcessValue(lambda: 2), 10)
     values.close_all_multiprocess_files()
-    assert shown(tmp_path)["runs_total", "a"] == 12
+    merge(tmp_path)
+    assert shown(tmp_path)["runs_total", "a"] == 10
     assert not (tmp_path / "counter_2.db").exists()
 
 

@@ -8,7 +8,6 @@ import pytest
 from raylog.model.errors import InvalidError
 from raylog.model.limits.rounds import RoundLimits
 from raylog.model.runtime.rounds import Pace
-from raylog.protocol.fetch_codec import FetchResults, fetch_codec
 from raylog.protocol.gather import RecordsParts
 from raylog.protocol.internal.feed import (
     DECLINED,
@@ -23,7 +22,6 @@ from raylog.protocol.internal.feed import (
     decode_updates,
 )
 from raylog.protocol.internal.publisher import Publisher
-from raylog.protocol.internal.versions import FETCH_BY_ID
 from tests.harness.clocks import LoopClock, VirtualTimeLoop
 
 KEY, OTHER = (7, 0), (7, 1)
@@ -104,11 +102,6 @@ def test_a_response_that_ends_inside_an_update_is_invalid(seed):
     for size in set(range(len(frame))) - boundaries:
         with pytest.raises(InvalidError):
             decode_updates(frame[:size])
-
-
-def test_an_earlier_leaders_response_to_a_poll_declines_it():
-    frame = b"".join(fetch_codec(FETCH_BY_ID).encode_response(9, FetchResults()))[4:]
-    assert decode_updates(frame).status == DECLINED
 
 
 class Process:

@@ -1,32 +1,46 @@
-"""A request that only resembles a convention is not mistaken for it. tests/golden has the conventions themselves."""
+"""A request that only resembles a convention is not mistaken for it."""
 
 from dataclasses import replace
 
 import pytest
 
 from raylog.model.errors import InvalidError
-from raylog.protocol.internal.coordination import pack_topic_ids
-from raylog.protocol.internal.reads import FarFetch
-from raylog.protocol.internal.requests import CoordinatorRequest, LeaderFetch
-from raylog.protocol.internal.versions import FETCH_BY_ID, JOIN_IN_SOURCE
+from raylog.protocol.internal.coordination import ClientContext, pack_topic_ids
+from raylog.protocol.internal.requests import CoordinatorRequest, Verification, read_leader_request
+from raylog.protocol.internal.versions import INTERNAL_VERSIONS, JOIN_IN_SOURCE
+from raylog.protocol.kafka import transactions
+from raylog.protocol.kafka.groups import ListGroupsRequest
 from raylog.protocol.kafka.transactions import DescribeTransactionsRequest, InitProducerIdRequest
 from raylog.protocol.values import ms
-from raylog.protocol.wire import encode_request
-from tests.golden.conventions import CLIENT, FROM_LEADER, LIST_GROUPS, VERIFY, decoded, fetch, to_coordinator
-from tests.unit.leader.kit import fetch_request
+from raylog.protocol.wire import encode_request, request_head
+
+FROM_LEADER = ClientContext(client_id="", host="", api_version=5, partition_count=50)
+CLIENT = replace(FROM_LEADER, client_id="app/1", host="192.0.2.7")
+LIST_GROUPS = ListGroupsRequest(states_filter=(), types_filter=())
+TOPIC = transactions.AddPartitionsToTxnTopic(name="orders", partitions=(2,))
+VERIFY = transactions.AddPartitionsToTxnRequest(
+    transactions=(
+        transactions.AddPartitionsToTxnTransaction(
+            transactional_id="t", verify_only=True, topics=(TOPIC,), producer_id=1000, producer_epoch=3
+        ),
+    )
+)
+
+
+def to_coordinator(body, client=CLIENT, version=None):
+    version = version or INTERNAL_VERSIONS[body.__api_key__]
+    return encode_request(body, correlation_id=7, client_id=client.packed(), version=version)
 
 
 def received(buffers):
-    return decoded(b"".join(buffers)[4:])
-
-
-def test_a_fetch_of_a_real_topic_is_no_slot_read():
-    assert type(received(fetch(fetch_request({0: 0}, version=FETCH_BY_ID), FarFetch.SLOT))) is LeaderFetch
+    frame = b"".join(buffers)[4:]
+    return read_leader_request(frame, request_head(frame))
 
 
 def test_a_clients_own_id_does_not_make_its_request_a_verification():
-    client = replace(CLIENT, client_id=pack_topic_ids(["app"]))
-    assert type(received(to_coordinator(VERIFY, client))) is CoordinatorRequest
+    client_id = pack_topic_ids(["app"])
+    assert type(received(to_coordinator(VERIFY, replace(FROM_LEADER, client_id=client_id)))) is Verification
+    assert type(received(to_coordinator(VERIFY, replace(CLIENT, client_id=client_id)))) is CoordinatorRequest
 
 
 @pytest.mark.parametrize(("waited_ms", "window_ms"), [(0, 0), (-1, 5), (6, 5)])

@@ -115,14 +115,14 @@ class End(Recorder, RelayingProtocol):
 
 
 @asynccontextmanager
-async def connected(*, leader_has_relay=True, may_offer=True, limits=LIMITS):
+async def connected(*, leader_has_relay=True, limits=LIMITS):
     files = Files()
     gateway, leader = End(files, limits), End(files, limits)
     gateway.socket.peer, leader.socket.peer = leader.socket, gateway.socket
     tasks = [asyncio.create_task(end.relay.run(Path("wal"))) for end in (gateway, leader)]
     if not leader_has_relay:
         leader.relay = None
-    gateway.use_relay(gateway.relay, may_offer=may_offer)
+    gateway.use_relay(gateway.relay)
     await asyncio.sleep(1)
     try:
         yield gateway, leader, files
@@ -159,14 +159,12 @@ async def test_frames_keep_their_order_through_faults_and_pauses(seed):
             assert set(end.relay.sent_bytes) == {Way.RING, Way.SOCKET} and not end._relay_sender._kept_bytes
 
 
-@pytest.mark.parametrize("options", [{"leader_has_relay": False}, {"may_offer": False}])
 @in_virtual_time
-async def test_without_an_agreement_the_socket_carries_everything(options):
-    async with connected(**options) as (gateway, leader, files):
+async def test_without_an_agreement_the_socket_carries_everything():
+    async with connected(leader_has_relay=False) as (gateway, leader, files):
         await gateway.send(3)
         assert leader.frames == [BATCH] * 3 and "write" not in files.calls
         assert gateway.relay.sent_bytes == {Way.SOCKET: 3 * len(framed(BATCH))}
-        assert (gateway.socket.sent == framed(BATCH) * 3) == ("may_offer" in options)
 
 
 @in_virtual_time

@@ -36,7 +36,7 @@ async def connected(folder, other_folder):
     for end, own in zip(ends, socket.socketpair(), strict=True):
         await asyncio.get_running_loop().create_connection(lambda end=end: end, sock=own)
     for end in ends:
-        end.use_relay(end.relay, may_offer=True)
+        end.use_relay(end.relay)
     while ends[0].relay.wal.folder is None or not ends[0]._relay_sender.is_accepted:  # noqa: ASYNC110
         await asyncio.sleep(0)
     try:
