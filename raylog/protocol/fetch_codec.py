@@ -203,19 +203,13 @@ class FetchResults:
 
     def __init__(self) -> None:
         self.topics: list[tuple[TopicKey, list[PartitionResult]]] = []
-        self.has_partition_error = False
-        self.has_plan = False
         self.has_records = False
 
     def add(self, topic: TopicKey, result: PartitionResult) -> None:
         if not self.topics or self.topics[-1][0] != topic:
             self.topics.append((topic, []))
         self.topics[-1][1].append(result)
-        if result.has_error:
-            self.has_partition_error = True
-        if result.is_read_plan:
-            self.has_plan = True
-        elif len(result.records):
+        if not result.is_read_plan and len(result.records):
             self.has_records = True
 
 

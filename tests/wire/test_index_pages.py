@@ -17,7 +17,6 @@ from raylog.export.copier import StoreCopier
 from raylog.export.export_folder import ExportFolder
 from raylog.export.export_run import ExportRun
 from raylog.export.exporter import Exporter
-from raylog.model.features import INDEX_PAGES_SINCE
 from raylog.model.limits.leader import CompactionLimits, IndexLimits, LeaderLimits
 from raylog.model.limits.storage import GarbageLimits, LogLimits
 from raylog.model.runtime.logs import role_logger
@@ -347,14 +346,14 @@ def test_a_standby_copies_sealed_records(ledger, make_cluster, tmp_path):
 
 
 @pytest.mark.long
-def test_no_page_is_written_until_the_upgrade_is_finished(make_cluster, monkeypatch):
-    with monkeypatch.context() as patch:
-        patch.setattr("raylog.controller.metadata.metadata_log.METADATA_VERSION", INDEX_PAGES_SINCE - 1)
-        cluster = make_cluster(**OPTIONS)
+def test_a_checkpoint_with_the_whole_index_gets_pages(make_cluster, monkeypatch):
+    cluster = make_cluster(**OPTIONS)
     ledger = Ledger(cluster)
-    ledger.fill()
-    assert ledger.root is None and not any(key.startswith(f"{SEGMENTS_PREFIX}00") for key in ledger.segments())
-    cluster.run(cluster._running.controller.finish_upgrade())
+    with monkeypatch.context() as patch:
+        patch.setattr("raylog.leader.maintenance.sealer.Sealer.may_seal", lambda *_: False)  # as before version 13
+        ledger.fill()
+        assert ledger.root is None and not any(key.startswith(f"{SEGMENTS_PREFIX}00") for key in ledger.segments())
+    cluster.kill_leader(cluster.leader_of(TOPIC, 0))
 
     def has_pages():
         cluster.run(ledger.parts.maintenance.compaction.run_due_jobs())

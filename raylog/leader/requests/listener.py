@@ -32,16 +32,13 @@ from raylog.partition.produce_order import AppendOrder
 from raylog.protocol.fetch_codec import FetchResults, fetch_codec
 from raylog.protocol.gather import Part
 from raylog.protocol.internal.connection import (
-    ERROR_BIT,
     FRAME_BYTES_MAX,
     GREETING,
     OFFER_BIT,
-    PLAN_BIT,
     Origin,
     RequestFailedError,
     decode_origin,
     encode_failure,
-    has_error,
 )
 from raylog.protocol.internal.feed import Updates
 from raylog.protocol.internal.requests import read_leader_request
@@ -461,10 +458,8 @@ def _encode(head: RequestHead, response: Payload | FetchResults | Updates) -> li
     if isinstance(response, Updates):
         return response.encode(head.correlation_id)
     if isinstance(response, FetchResults):
-        flags = (PLAN_BIT if response.has_plan else 0) | (ERROR_BIT if response.has_partition_error else 0)
-        return fetch_codec(head.api_version).encode_response(head.correlation_id | flags, response)
-    flags = ERROR_BIT if has_error(response) else 0
-    return encode_response(head.correlation_id | flags, response, head.api_version)
+        return fetch_codec(head.api_version).encode_response(head.correlation_id, response)
+    return encode_response(head.correlation_id, response, head.api_version)
 
 
 def _remove_older(unix_path: Path) -> None:

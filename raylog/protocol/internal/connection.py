@@ -1,7 +1,6 @@
 """The flags and frames that concern a whole connection to a leader process.
 
-- Gateways use correlation ids below ``PLAN_BIT`` and ``ERROR_BIT``. A leader sets these bits in the response's
-  correlation id, so that the gateway can forward most responses without decoding them.
+- Gateways number their requests up to ``CORRELATION_ID_MASK``. The higher bits of a correlation id are flags.
 - A gateway offers compression (``raylog.protocol.transport.frame_compression``) by setting ``OFFER_BIT`` in a request's
   correlation id. A leader accepts by compressing the response.
 - An *origin frame* precedes a connection's first batch of a client. It is a Produce request with acks=0 and no topics.
@@ -21,19 +20,15 @@ Frames that are not Kafka's start with a byte with which no request or response 
 """
 
 import struct
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from kio.schema.errors import ErrorCode
 
 from raylog.model.errors import RetryError
 from raylog.model.runtime.buffers import Buffer
 
-PLAN_BIT: Final = 1 << 30
-"""Set in a response's correlation id if the response has read plans instead of records."""
-
 ERROR_BIT: Final = 1 << 29
-"""Set in a response's correlation id if at least one partition has an error. Only Produce and Fetch responses use this
-bit, because gateways forward them without decoding."""
+"""Set in a response's correlation id if the request has failed as a whole."""
 
 OFFER_BIT: Final = 1 << 30
 """Set in a request's correlation id if the gateway accepts compressed frames. Clients cannot set it, as gateways
@@ -113,10 +108,3 @@ def decode_origin(frame: Buffer) -> Origin | None:
     if end <= start or _ORIGIN_START.unpack_from(frame) != (_PRODUCE_KEY, 3, 0, end - start):
         return None
     return Origin(bytes(frame[start:end]), _ORIGIN_END.unpack_from(frame, end)[2])
-
-
-def has_error(response: Any) -> bool:
-    """Return whether this is a Produce response with an error for any partition, which needs ``ERROR_BIT``."""
-    if type(response).__api_key__ != _PRODUCE_KEY:
-        return False
-    return any(part.error_code for topic in response.responses for part in topic.partition_responses)

@@ -29,7 +29,7 @@ from raylog.model.routing import (
     TopicRoute,
 )
 from raylog.model.security import OPEN, ListenerSecurity
-from raylog.protocol.internal.connection import ERROR_BIT, OFFER_BIT, decode_origin, has_error
+from raylog.protocol.internal.connection import OFFER_BIT, decode_origin
 from raylog.protocol.internal.feed import DECLINED, Poll, Updates
 from raylog.protocol.internal.requests import read_leader_request
 from raylog.protocol.internal.writes import is_batch_table
@@ -132,7 +132,6 @@ class ScriptedLeader:
             port=1,
         )
         self.connections: set[_LeaderConnection] = set()
-        self.plan_bit = 0
         self.compression_offers = 0
         self._server: asyncio.Server | None = None
         self._arrived = asyncio.Event()
@@ -216,10 +215,7 @@ class _LeaderConnection(FrameProtocol):
         if isinstance(answer, Awaitable):
             answer = await answer
         if answer is not None:
-            correlation_id = head.correlation_id | (ERROR_BIT if has_error(answer) else 0)
-            if head.api_key == 1:
-                correlation_id |= self.leader.plan_bit
-            self.write(encode_response(correlation_id, answer))
+            self.write(encode_response(head.correlation_id, answer))
 
 
 class Client:

@@ -6,8 +6,9 @@ from typing import Any
 
 from raylog.model.routing import LeaderEndpoint
 from raylog.protocol.handshake import ClusterSecret
-from raylog.protocol.internal.connection import CORRELATION_ID_MASK, ERROR_BIT, GREETING_ID
+from raylog.protocol.internal.connection import CORRELATION_ID_MASK, GREETING_ID
 from raylog.protocol.wire import decode_response, encode_request, response_correlation_id
+from raylog.storage.reads.read_plan import is_read_plan
 from tests.unit.leader.kit import NO_WAIT_S
 
 SECRET = ClusterSecret.new()
@@ -22,9 +23,6 @@ class Client:
         self._next_id = 1
         self.client_id = "test"
         self._asked: dict[int, tuple[int, int, asyncio.Future[Any]]] = {}
-        self._planned: list[Any] = []
-        self.error_bits: list[bool] = []
-        """Whether each response had ``ERROR_BIT``."""
         self._task = asyncio.create_task(self._read())
 
     @classmethod
@@ -52,8 +50,7 @@ class Client:
             return await self.send(request)
 
     def has_plan(self, response: Any) -> bool:
-        """Whether the answer came with the plan bit."""
-        return any(response is planned for planned in self._planned)
+        return any(is_read_plan(part.records or b"") for topic in response.responses for part in topic.partitions)
 
     async def gone(self) -> None:
         """Wait until the other side has closed the connection."""
@@ -74,15 +71,11 @@ class Client:
             while True:
                 size = int.from_bytes(await self._reader.readexactly(4), "big")
                 frame = await self._reader.readexactly(size)
-                self.error_bits.append(bool(int.from_bytes(frame[:4], "big") & ERROR_BIT))
                 correlation_id = response_correlation_id(frame)
                 if correlation_id == GREETING_ID:
                     continue
-                plain_id = correlation_id & CORRELATION_ID_MASK
-                api_key, version, answer = self._asked.pop(plain_id)
+                api_key, version, answer = self._asked.pop(correlation_id & CORRELATION_ID_MASK)
                 entity: Any = decode_response(api_key, version, frame)[1]
-                if correlation_id != plain_id:
-                    self._planned.append(entity)
                 answer.set_result(entity)
         except asyncio.IncompleteReadError, ConnectionError:
             for _, _, answer in self._asked.values():

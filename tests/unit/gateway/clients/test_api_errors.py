@@ -16,7 +16,6 @@ from raylog.model.ids import LeaderId, LogEpoch
 from raylog.model.routing import GroupsTopic, LeaderEndpoint, TransactionsTopic
 from raylog.partition.produce_order import Chain
 from raylog.protocol.error_codes import error_codes
-from raylog.protocol.internal.connection import ERROR_BIT
 from raylog.protocol.produce_results import failure
 from raylog.protocol.wire import encode_response, request_head, request_schema, response_schema
 from tests.unit.gateway.conftest import NODE, Controller
@@ -88,7 +87,7 @@ class Channel(ProduceChannel):
         if isinstance(self.outcome, E):
             head = request_head(frame)
             answer = sample(response_schema(head.api_key, head.api_version), MINE, self.outcome)
-            future.set_result(b"".join(encode_response(1 | ERROR_BIT, answer))[4:])
+            future.set_result(b"".join(encode_response(1, answer))[4:])
         else:
             future.set_exception(self.outcome)
         return future

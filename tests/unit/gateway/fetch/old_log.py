@@ -14,7 +14,6 @@ from raylog.model.limits.storage import StoreLimits
 from raylog.model.runtime.clock import SystemClock
 from raylog.protocol.batches.batch import read_header
 from raylog.protocol.batches.records import Record, encode_batch
-from raylog.protocol.internal.connection import PLAN_BIT
 from raylog.protocol.internal.feed import Update
 from raylog.storage.reads.read_plan import ObjectRange, encode_read_plan
 from raylog.storage.stores.memory_store import MemoryStore
@@ -138,8 +137,7 @@ async def old(make_world):
         log = OldLog()
         for partition, count in enumerate(batches):
             await log.fill(store, partition, count)
-        leader = await world.leader(1, log)
-        leader.plan_bit = PLAN_BIT
+        await world.leader(1, log)
         await world.topic("t", [1] * len(batches))
         return world, store, log
 

@@ -15,7 +15,6 @@ from raylog.model.runtime.rounds import Pace
 from raylog.protocol.batches.batch import read_header
 from raylog.protocol.batches.records import Record, encode_batch
 from raylog.protocol.gather import RecordsParts
-from raylog.protocol.internal.connection import PLAN_BIT
 from raylog.protocol.internal.feed import Update
 from raylog.protocol.internal.publisher import Publisher
 from raylog.protocol.messages import make, request_types, response_types
@@ -411,8 +410,7 @@ async def planned(world, log, partition, batches, key="o/1", per_range=2):
 async def test_read_plans_are_read_from_the_bucket(world, version):
     log = Log()
     batches = [batch(offset, count=2) for offset in range(0, 20, 2)]
-    leader = await world.leader(1, log)
-    leader.plan_bit = PLAN_BIT
+    await world.leader(1, log)
     await world.topic("t", [1])
     await planned(world, log, 0, batches)
     client = await world.client()
@@ -427,8 +425,7 @@ async def test_planned_reads_respect_the_partition_and_request_limits(world):
     log = Log()
     batches = [batch(offset) for offset in range(10)]
     size = len(batches[0])
-    leader = await world.leader(1, log)
-    leader.plan_bit = PLAN_BIT
+    await world.leader(1, log)
     await world.topic("t", [1, 1])
     await planned(world, log, 0, batches, key="o/1", per_range=2)
     await planned(world, log, 1, batches, key="o/2", per_range=3)
@@ -457,8 +454,7 @@ async def test_planned_reads_stop_at_the_limit_of_the_isolation_level(world):
             return response(head.api_version, [(topic, [part])])
 
     log = Bounded()
-    leader = await world.leader(1, log)
-    leader.plan_bit = PLAN_BIT
+    await world.leader(1, log)
     await world.topic("t", [1])
     await planned(world, log, 0, batches, per_range=4)
     client = await world.client()
@@ -471,7 +467,6 @@ async def test_planned_reads_stop_at_the_limit_of_the_isolation_level(world):
 async def test_a_missing_object_makes_the_gateway_ask_the_leader_once_more(world):
     log = Log()
     leader = await world.leader(1, log)
-    leader.plan_bit = PLAN_BIT
     await world.topic("t", [1])
     gone = encode_read_plan([ObjectRange("o/gone", 0, 10, 0, 5)])
     batches = [batch(0), batch(1)]

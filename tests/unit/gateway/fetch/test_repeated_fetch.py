@@ -7,7 +7,6 @@ import pytest
 from kio.schema.errors import ErrorCode
 
 from raylog.model.acls import Acl, Operation, Pattern, Permission, Resource
-from raylog.protocol.internal.connection import PLAN_BIT
 from raylog.protocol.wire import encode_request
 from tests.unit.gateway.fetch.test_fetch import FeedLog, Log, batch, errors_of, fetch, planned, records_of
 
@@ -34,12 +33,11 @@ async def test_a_client_may_reorder_its_partitions(world, version):
 async def test_records_evicted_from_the_leaders_memory_are_read_from_the_bucket(world):
     log = Log()
     log.append(0, batch(0))
-    leader = await world.leader(1, log)
+    await world.leader(1, log)
     topic_id = await world.topic("t", [1])
     client = await world.client()
     asked = fetch({(topic_id, 0): 0}, version=16)
     assert records_of(await client.ask(asked)) == {(topic_id, 0): batch(0)}
-    leader.plan_bit = PLAN_BIT
     batches = [batch(0), batch(1)]
     await planned(world, log, 0, batches)
     for _ in range(2):

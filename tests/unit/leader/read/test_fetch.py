@@ -49,14 +49,6 @@ async def test_offset_outside_the_log_is_out_of_range_and_at_its_end_empty(clust
     assert only(await client.ask(kit.fetch_request({3: 0}))).error_code is ErrorCode.not_leader_or_follower
 
 
-@pytest.mark.parametrize("version", [11, 17])
-async def test_errors_are_flagged_for_older_gateways_that_relay_responses(cluster: Any, kit: Any, version: int) -> None:
-    client = await cluster.lead(kit.assignment())
-    for offsets in ({0: 0}, {0: 5}, {3: 0, 0: 0}):
-        await client.ask(kit.fetch_request(offsets, version=version))
-    assert client.error_bits[-3:] == [False, True, True]
-
-
 async def test_limits_are_respected_but_the_first_batch_is_returned_whole(cluster: Any, kit: Any) -> None:
     client = await cluster.lead(kit.assignment(0), kit.assignment(1))
     await fill(client, kit, bytes(1000), bytes(1000), bytes(1000))
