@@ -113,7 +113,7 @@ async def test_records_with_invalid_timestamps_go_directly_to_the_leader(far, st
     assert (records_of(leader.requests[0]), store.puts) == ([sent], 0)
 
 
-@pytest.mark.parametrize([3, 9, 13])
+@pytest.mark.parametrize("version", [3, 9, 13])
 async def test_a_reference_goes_to_the_leader_once_the_batch_is_in_the_bucket(far, store, version):
     leader = await far.leader(1, log(40))
     topic_id = await far.topic("t", [1], **BY_BUCKET)
