@@ -30,7 +30,7 @@ _CPU = "neoverse-n1"
 """The core of AWS's Graviton2 and Ampere's Altra."""
 _WHEEL_PLATFORM = "aarch64-manylinux_2_36"
 """Debian 12's C library."""
-_TEST_PACKAGES = ("hypothesis", "pytest", "pytest-asyncio", "pytest-timeout")
+_TEST_PACKAGES = ("hypothesis", "kafka-python", "pytest", "pytest-asyncio", "pytest-timeout")
 _RAY_PROGRAMS = ("gcs/gcs_server", "raylet/raylet")
 _APT_SOURCES = (Path("/etc/apt/sources.list.d/debian.sources"), Path("/etc/apt/sources.list"))
 """Where Debian's images and Debian's installer name the archive. Other sources may have no packages for Arm."""
