@@ -1,8 +1,8 @@
 """Makes blocking Ray calls and runs Ray tasks without blocking the event loop.
 
-While Ray's Global Control Service (GCS) is unavailable, a call blocks for a minute or until the GCS returns (observed
-with Ray 2.60). These calls therefore have a dedicated thread pool. The event loop's default pool has only six threads
-on a small machine, so work for flushes and plans would soon queue behind blocked calls.
+While Ray's Global Control Service (GCS) is unavailable, a call blocks for a minute or until the GCS returns.
+These calls therefore have a dedicated thread pool. The event loop's default pool has only six threads on a small
+machine, so work for flushes and plans would soon queue behind blocked calls.
 """
 
 import asyncio

@@ -18,6 +18,7 @@ from typing import Any, Final
 from raylog.actors.calls import Outcome
 from raylog.actors.nice_task import run_nicely
 from raylog.actors.ray_internals import remote_function
+from raylog.actors.release import require_release
 from raylog.actors.settings import TASK_OPTIONS, TASK_VARIABLE, prepare_environment, restrict_access
 from raylog.actors.startup.joined_cluster import JoinedCluster
 from raylog.actors.startup.ray_start import start_ray
@@ -27,6 +28,7 @@ from raylog.model.runtime import system
 from raylog.model.runtime.clock import Clock, SystemClock, system_random
 from raylog.model.runtime.unexpected import report
 from raylog.storage.stores.store_url import open_store
+from raylog.version import RELEASE
 
 Work = Callable[[Any], Coroutine[Any, Any, Any]]
 """An async function that Ray workers can import. Its argument and result are sent between processes."""
@@ -64,7 +66,9 @@ class BatchTasks:
         running: list[Any] = []
         try:
             while True:
-                running += [task.remote(work, order) for order in islice(orders, self._concurrency - len(running))]
+                running += [
+                    task.remote(RELEASE, work, order) for order in islice(orders, self._concurrency - len(running))
+                ]
                 if not running:
                     return
                 done, running = ray.wait(running, timeout=_POLL_INTERVAL_S)
@@ -79,8 +83,12 @@ class BatchTasks:
                 ray.cancel(each)
 
 
-def _run(work: Work, order: Any) -> Outcome:
-    return run_nicely(lambda: work(order), "batch")
+def _run(release: str, work: Work, order: Any) -> Outcome:
+    async def run() -> Any:
+        require_release(release, "the console")
+        return await work(order)
+
+    return run_nicely(run, "batch")
 
 
 class RayCopier:
@@ -96,16 +104,21 @@ class RayCopier:
         from raylog.actors.asking import task_result
 
         ends: Ends = await task_result(
-            lambda: _submit(next(self._nodes), copy_in_task, self._store_url, job),
+            lambda: _submit(next(self._nodes), copy_in_task, RELEASE, self._store_url, job),
             "A copy task was lost, so run the command again",
         )
         return ends
 
 
-def copy_in_task(store_url: str, job: CopyJob) -> Outcome:
+def copy_in_task(release: str, store_url: str, job: CopyJob) -> Outcome:
     """Copy part of an export's records from the bucket to Kafka log files, inside a low-priority Ray task. Errors are
     returned in the ``Outcome``."""
-    return run_nicely(lambda: _copy(store_url, job), "export")
+
+    async def copy() -> Ends:
+        require_release(release, "this command")
+        return await _copy(store_url, job)
+
+    return run_nicely(copy, "export")
 
 
 async def _copy(store_url: str, job: CopyJob) -> Ends:

@@ -18,6 +18,9 @@ from ray.exceptions import RayError, RayTaskError
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
 from raylog.actors.asking import LostTaskError, submit_task, task_result
+from raylog.actors.calls import Outcome
+from raylog.actors.nice_task import run_nicely
+from raylog.actors.release import require_release
 from raylog.actors.role import set_up_role
 from raylog.actors.task_workers import keep_for_leader
 from raylog.actors.this_node import this_node
@@ -28,10 +31,7 @@ from raylog.model.limits.units import MIB
 from raylog.model.runtime import system
 from raylog.partition.cleaning import CleaningPlan
 from raylog.storage.slot_events import Clean, Swap
-
-# Relative, because this file is also installed as ``actors.*`` for upgrades from 0.1 (docs/internals/tools.md).
-from .calls import Outcome
-from .nice_task import run_nicely
+from raylog.version import RELEASE
 
 _WORKER_BYTES: Final = 150 * MIB
 _COPIES: Final = 3
@@ -69,7 +69,9 @@ class RayCompactor:
 
     async def _in_task(self, job: CompactionJob) -> Swap | Clean:
         here = NodeAffinitySchedulingStrategy(ray.get_runtime_context().get_node_id(), soft=True)
-        submit = partial(submit_task, compact_in_task, self._config, self._leader_id, job, scheduling_strategy=here)
+        submit = partial(
+            submit_task, compact_in_task, RELEASE, self._config, self._leader_id, job, scheduling_strategy=here
+        )
         try:
             event = await task_result(submit, "The compaction task was lost")
         except LostTaskError as lost:
@@ -83,12 +85,13 @@ class RayCompactor:
         return event
 
 
-def compact_in_task(config: ClusterConfig, leader_id: LeaderId, job: CompactionJob) -> Outcome:
+def compact_in_task(release: str, config: ClusterConfig, leader_id: LeaderId, job: CompactionJob) -> Outcome:
     """Run one compaction job inside a Ray task. Errors are returned in the ``Outcome``."""
-    return run_nicely(lambda: _compact(config, leader_id, job), "compaction")
+    return run_nicely(lambda: _compact(release, config, leader_id, job), "compaction")
 
 
-async def _compact(config: ClusterConfig, leader_id: LeaderId, job: CompactionJob) -> Swap | Clean:
+async def _compact(release: str, config: ClusterConfig, leader_id: LeaderId, job: CompactionJob) -> Swap | Clean:
+    require_release(release)
     setup = set_up_role(config, "compaction", this_node().name, leader=leader_id)
     keep_for_leader(setup, leader_id)
     async with await replace(setup, limits=task_limits(setup.limits)).open_store(is_proven=True) as store:

@@ -12,17 +12,17 @@ from collections.abc import Callable
 from functools import partial
 
 from raylog.actors.asking import submit_task, task_result
+from raylog.actors.calls import Outcome
+from raylog.actors.nice_task import outcome_of, run_nicely
 from raylog.actors.nodes import Placement
+from raylog.actors.release import require_release
 from raylog.actors.role import set_up_role
 from raylog.actors.task_workers import keep_for_controller
 from raylog.actors.this_node import this_node
 from raylog.controller.ports import PastTopic
 from raylog.model.config import ClusterConfig
 from raylog.model.ids import TopicId, TopicPartition
-
-# Relative, because this file is also installed as ``actors.*`` for upgrades from 0.1 (docs/internals/tools.md).
-from .calls import Outcome
-from .nice_task import outcome_of, run_nicely
+from raylog.version import RELEASE
 
 
 class RayCollection:
@@ -38,17 +38,19 @@ class RayCollection:
         The arguments and errors are those of ``raylog.deletion.past.collect_bucket``. Also raises RetryError if the
         task was lost.
         """
-        arguments = (led,) if served_ms is None else (led, served_ms)  # the node may run an earlier release
-        submit = partial(submit_task, collect_in_task, self._config, *arguments, **self._placement())
+        submit = partial(submit_task, collect_in_task, RELEASE, self._config, led, served_ms, **self._placement())
         await task_result(submit, "The garbage collection task was lost")
 
 
-def collect_in_task(config: ClusterConfig, led: frozenset[TopicPartition], served_ms: int | None = None) -> Outcome:
+def collect_in_task(
+    release: str, config: ClusterConfig, led: frozenset[TopicPartition], served_ms: int | None
+) -> Outcome:
     """Run one garbage collection round inside a Ray task. Errors are returned in the ``Outcome``."""
-    return outcome_of(lambda: _collect(config, led, served_ms))
+    return outcome_of(lambda: _collect(release, config, led, served_ms))
 
 
-async def _collect(config: ClusterConfig, led: frozenset[TopicPartition], served_ms: int | None) -> int:
+async def _collect(release: str, config: ClusterConfig, led: frozenset[TopicPartition], served_ms: int | None) -> int:
+    require_release(release)
     setup = set_up_role(config, "garbage", this_node().name)
     keep_for_controller(setup)
     from raylog.deletion.past import collect_bucket
@@ -69,20 +71,21 @@ class RayPast:
         self._placement = placement
 
     async def find_topic(self, name: str, at_ms: int, topic_id: TopicId) -> PastTopic:
-        submit = partial(submit_task, find_in_task, self._config, name, at_ms, topic_id, **self._placement())
+        submit = partial(submit_task, find_in_task, RELEASE, self._config, name, at_ms, topic_id, **self._placement())
         found = await task_result(submit, "The topic lookup task was lost")
         assert isinstance(found, PastTopic)
         return found
 
 
-def find_in_task(config: ClusterConfig, name: str, at_ms: int, topic_id: TopicId) -> Outcome:
+def find_in_task(release: str, config: ClusterConfig, name: str, at_ms: int, topic_id: TopicId) -> Outcome:
     """Prepare a topic restore inside a Ray task: read the topic's state as of ``at_ms``, or as of its deletion if that
     is 0. The partitions' state is written to the bucket as handovers under the new ``topic_id``. Errors are returned in
     the ``Outcome``."""
-    return run_nicely(lambda: _find(config, name, at_ms, topic_id), "past")
+    return run_nicely(lambda: _find(release, config, name, at_ms, topic_id), "past")
 
 
-async def _find(config: ClusterConfig, name: str, at_ms: int, topic_id: TopicId) -> PastTopic:
+async def _find(release: str, config: ClusterConfig, name: str, at_ms: int, topic_id: TopicId) -> PastTopic:
+    require_release(release)
     setup = set_up_role(config, "past", this_node().name)
     keep_for_controller(setup)
     from raylog.branches.restore import find_topic

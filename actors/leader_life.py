@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Final
 
+from raylog.actors.compaction import RayCompactor
 from raylog.actors.controller_client import RayControllerClient
 from raylog.actors.process.large_heap import keep_collections_short, recovering
 from raylog.actors.role import RoleSetup
@@ -16,9 +17,6 @@ from raylog.model.runtime.tasks import start_background
 from raylog.model.settings.listener_settings import node_security
 from raylog.storage.stores.silence import report_silence
 from raylog.storage.wals.wal_class import open_wal, parse_wal_class
-
-# Relative, because this file is also installed as ``actors.*`` for upgrades from 0.1 (docs/internals/tools.md).
-from .compaction import RayCompactor
 
 if TYPE_CHECKING:
     from raylog.protocol.handshake import ClusterSecret

@@ -35,7 +35,7 @@ async def probe_mount(gateway: str, mount: Path, folder: str) -> bool | None:
 
 
 def poll_mount(_actor: object, mount: str, folder: str) -> bool | None:
-    """This is not an actor method, because an actor keeps the methods of the release that created it."""
+    """Run in a gateway's process."""
     return _probes(mount).poll(folder)
 
 

@@ -9,12 +9,10 @@ from contextlib import aclosing
 from queue import SimpleQueue
 from typing import Any
 
+from raylog.actors.calls import Outcome
 from raylog.model.errors import RaylogError
 from raylog.model.runtime import system
 from raylog.model.runtime.unexpected import reporting
-
-# Relative, because this file is also installed as ``actors.*`` for upgrades from 0.1 (docs/internals/tools.md).
-from .calls import Outcome
 
 _NICENESS = 10
 """Higher than the roles' niceness. On Linux, niceness is per thread, so the worker's next task is not affected."""

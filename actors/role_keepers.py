@@ -39,7 +39,7 @@ def is_starting(name: str, away: Collection[str] = ()) -> bool:
 
 
 async def ping(name: str) -> ProcessId | None:
-    """Wait until an actor's event loop has responded. Return None if it has no process, or runs an earlier version."""
+    """Wait until an actor's event loop has responded. Return None if it has no process."""
     actor = await ask_ray(find_actor, name)
     while actor is not None:
         response = asyncio.wrap_future((await ask_ray(ray_internals.call_in_actor, actor, ping_role)).future())
@@ -52,6 +52,17 @@ async def ping(name: str) -> ProcessId | None:
             return process
         await SystemClock().sleep(PING_GAP_S)
     return None
+
+
+async def has_started(name: str) -> bool:
+    """Wait for an actor's constructor, and return whether it has succeeded."""
+    if (actor := await ask_ray(find_actor, name)) is None:
+        return False
+    asked = await ask_ray(ray_internals.call_in_actor, actor, getattr, "startup_error")
+    try:
+        return await asyncio.wrap_future(asked.future()) is None
+    except RayError:
+        return False
 
 
 async def serves_all(address: HostPort, processes: int = 1) -> bool:

@@ -23,6 +23,8 @@ ROLE_PREFIXES = (GATEWAY_PREFIX, LEADER_PREFIX, STANDBY_PREFIX, RESERVE_PREFIX)
 """The actors that the controller starts."""
 SETTINGS_KEY = "settings"
 """The key under which Ray stores the running deployment's id and settings (actors/launcher.py)."""
+RELEASE_KEY = "release"
+"""The key under which Ray stores the deployment's release number, as plain text (actors/release.py)."""
 
 SOCKETS_FOLDER = "sockets"
 """The subdirectory of a node's run directory that holds the roles' Unix sockets."""
@@ -70,8 +72,6 @@ def gateway_name(node_id: str, index: int) -> str:
 
 PRELOAD_VARIABLE = "RAY_preload_python_modules"
 WARM_MODULE = "raylog.actors.warm"
-WARM_MODULES = frozenset({WARM_MODULE, "actors.warm"})
-"""Both names of the preload module, because Ray may have been started with an earlier version's settings."""
 BUCKET_CLIENTS = {
     "s3": "raylog.storage.stores.s3.s3_store",
     "gs": "raylog.storage.stores.clouds.google_bucket",
@@ -123,6 +123,8 @@ _NODE_ENVIRONMENT = {
     "REPORTER_UPDATE_INTERVAL_MS": "60000",
     "RAY_maximum_gcs_dead_worker_cached_count": "1000",
     "RAY_maximum_gcs_destroyed_actor_cached_count": "1000",
+    # Otherwise a node whose image has a newer patch release of Python cannot join.
+    "RAY_DEFAULT_PYTHON_VERSION_MATCH_LEVEL": "minor",
     "RAY_USAGE_STATS_ENABLED": "0",
     "RAY_DEDUP_LOGS": "0",
 }
@@ -162,7 +164,7 @@ def describe_missing(by_node: Mapping[str, Container[str]]) -> list[str]:
 
 def warms_up(preloaded: str) -> bool:
     """Return whether this value of ``PRELOAD_VARIABLE`` makes idle workers into spare workers."""
-    return not WARM_MODULES.isdisjoint(preloaded.split(","))
+    return WARM_MODULE in preloaded.split(",")
 
 
 def worker_environment(store: str) -> dict[str, str]:

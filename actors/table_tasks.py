@@ -18,22 +18,23 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import ray
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
-from raylog import __version__
 from raylog.actors import ray_internals
 from raylog.actors.asking import ask_ray, in_a_thread, submit_task
 from raylog.actors.calls import Outcome
 from raylog.actors.nice_task import call_nicely
+from raylog.actors.release import require_release
 from raylog.actors.role import RoleSetup, set_up_role
 from raylog.actors.task_workers import keep_for_controller
 from raylog.actors.this_node import this_node
 from raylog.model.config import ClusterConfig
-from raylog.model.errors import InvalidError, RaylogError
+from raylog.model.errors import InvalidError, RaylogError, RetryError
 from raylog.model.runtime import system
 from raylog.model.runtime.clock import Clock, Random
 from raylog.model.runtime.logs import fields
 from raylog.model.runtime.unexpected import is_expected
 from raylog.model.text.urls import redact
 from raylog.tables.tasks import CrashedError
+from raylog.version import RELEASE
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -68,10 +69,10 @@ def places_of(nodes: Iterable[Mapping[str, Any]], rng: Random) -> list[Place]:
 
 class RayTasks:
     """Create this on the event loop, and use it from other threads. ``on_progress`` is called when a task ends.
-    ``drained`` has the Ray ids of the nodes that Raylog drains, which get tasks only if there are no others."""
+    ``avoided`` has the Ray ids of the nodes that get tasks only if there are no others, such as draining ones."""
 
-    def __init__(self, setup: RoleSetup, on_progress: Callable[[], None], *, drained: Collection[str]) -> None:
-        self._drained = drained
+    def __init__(self, setup: RoleSetup, on_progress: Callable[[], None], *, avoided: Collection[str]) -> None:
+        self._avoided = avoided
         self._setup = setup
         self._on_progress = on_progress
         self._loop = asyncio.get_running_loop()
@@ -88,7 +89,7 @@ class RayTasks:
 
     async def _find_places(self) -> int:
         """Ask Ray for its nodes. A round with only quiet tables never does."""
-        places = places_of(await ask_ray(_usable_nodes, self._drained), self._setup.rng)
+        places = places_of(await ask_ray(_usable_nodes, self._avoided), self._setup.rng)
         if not self._width:
             self._width = len(places)
             for place in places:
@@ -100,36 +101,34 @@ class RayTasks:
             await self._find_places()
         place = await self._free.get()
         try:
-            if (outcome := await self._run_at(place, work)) is None:
+            if (pickled := self._pickled(work)) is None:
                 async with self._in_process:
                     return await asyncio.to_thread(work)
-            result: T = pickle.loads(outcome.unwrap())
+            result: T = pickle.loads((await self._run_at(place, pickled)).unwrap())
             return result
         finally:
             self._free.put_nowait(place)
             self._on_progress()
 
-    async def _run_at(self, place: Place, work: Callable[[], object]) -> Outcome | None:
-        """Return the task's outcome, or None if the node cannot run it, as during a rolling upgrade."""
+    def _pickled(self, work: Callable[[], object]) -> bytes | None:
         try:
-            pickled = pickle.dumps(work)
+            return pickle.dumps(work)
         except (TypeError, AttributeError, pickle.PicklingError) as error:  # a catalog's request signer, for example
             self._setup.log.warning("a table's work cannot be sent to a task", extra=fields(error=error))
             return None
+
+    async def _run_at(self, place: Place, work: bytes) -> Outcome:
         there = NodeAffinitySchedulingStrategy(place.ray_id, soft=True)
-        args = (self._setup.config, __version__, place.node_places, pickled)
+        args = (RELEASE, self._setup.config, place.node_places, work)
         submitted = asyncio.ensure_future(ask_ray(submit_task, write_table_files, *args, scheduling_strategy=there))
         try:
             async with asyncio.timeout(_TASK_S_MAX):
-                outcome: Outcome | None = await asyncio.shield(await asyncio.shield(submitted))
+                outcome: Outcome = await asyncio.shield(await asyncio.shield(submitted))
         except (TimeoutError, asyncio.CancelledError) as error:
             await in_a_thread(ray.cancel, await submitted, force=True)
             if isinstance(error, TimeoutError):
                 raise self._crashed("it hung") from error
             raise
-        except (ray.exceptions.RayTaskError, ray.exceptions.RuntimeEnvSetupError) as error:
-            self._setup.log.warning("a node cannot run a table's task", extra=fields(error=error))
-            return None
         except ray.exceptions.RayError as error:
             raise self._crashed(type(error).__name__) from error
         return outcome
@@ -144,15 +143,17 @@ def _node_name() -> str:
     return this_node().name  # may read Ray's whole node table
 
 
-def _usable_nodes(drained: Collection[str]) -> list[dict[str, Any]]:
-    alive, draining = [node for node in ray.nodes() if node["Alive"]], {*drained, *ray_internals.draining_node_ids()}
+def _usable_nodes(avoided: Collection[str]) -> list[dict[str, Any]]:
+    alive, draining = [node for node in ray.nodes() if node["Alive"]], {*avoided, *ray_internals.draining_node_ids()}
     return [node for node in alive if node["NodeID"] not in draining] or alive
 
 
-def write_table_files(config: ClusterConfig, release: str, places: int, work: bytes) -> Outcome | None:
-    """Run pickled work inside a Ray task. Only the same release may run it, so it needs no stable format."""
-    if release != __version__:
-        return None
+def write_table_files(release: str, config: ClusterConfig, places: int, work: bytes) -> Outcome:
+    """Run pickled work inside a Ray task."""
+    try:
+        require_release(release)
+    except RetryError as error:
+        return Outcome.of_error(error)
 
     def run() -> Outcome:
         setup = set_up_role(config, "tables", _node_name())

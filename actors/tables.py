@@ -5,14 +5,16 @@ accesses only the bucket and the catalog, so any node that is not draining will 
 """
 
 import asyncio
-from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterator, Mapping
+from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterator
 from contextlib import aclosing
+from dataclasses import dataclass
 from functools import partial
 
 from raylog.actors.asking import LostTaskError, submit_task, task_results
 from raylog.actors.calls import Outcome
 from raylog.actors.nice_task import iterate_nicely
 from raylog.actors.nodes import Placement
+from raylog.actors.release import require_release
 from raylog.actors.role import set_up_role
 from raylog.actors.task_workers import keep_for_controller
 from raylog.actors.this_node import this_node
@@ -20,6 +22,7 @@ from raylog.model.config import ClusterConfig
 from raylog.model.errors import RaylogError
 from raylog.model.ids import TopicId
 from raylog.model.tables import Baseline, TableOutcome
+from raylog.version import RELEASE
 
 _TABLE_S_MAX = 600.0
 """The timeout for one table. A table takes about a minute, but some catalog clients have no timeout of their own.
@@ -29,13 +32,28 @@ TableProgress = tuple[TopicId, TableOutcome | None]
 """A task's progress report for one topic. The outcome is None when work on the table has just started."""
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TableJob:
+    """What the controller tells the task that writes tables."""
+
+    baselines: dict[TopicId, dict[int, Baseline]]
+    """The topics to write, with the baselines of their partitions."""
+    suspects: set[TopicId]
+    """The topics whose last task died."""
+    foreign: frozenset[str]
+    """The Ray ids of the nodes that have another release."""
+
+
 class RayTables:
     def __init__(
         self,
         config: ClusterConfig,
         placement: Callable[[], Placement],
+        foreign: Callable[[], Collection[str]],
         baselines: Callable[[TopicId], Awaitable[dict[int, Baseline]]],
     ) -> None:
+        """``foreign`` returns the Ray ids of the nodes that have another release."""
+        self._foreign = foreign
         self._baselines = baselines
         self._config = config
         self._placement = placement
@@ -52,10 +70,13 @@ class RayTables:
         """
         left, begun = set(topics), set[TopicId]()
         options = {**self._placement(), "num_returns": "streaming"}
-        # A mapping is also the collection of topics that a node with an earlier release expects.
-        inputs = {topic: (topic in self._suspects, await self._baselines(topic)) for topic in topics}
+        job = TableJob(
+            baselines={topic: await self._baselines(topic) for topic in topics},
+            suspects=self._suspects & left,
+            foreign=frozenset(self._foreign()),
+        )
         self._suspects -= left
-        submit = partial(submit_task, write_in_task, self._config, inputs, **options)
+        submit = partial(submit_task, write_in_task, RELEASE, self._config, job, **options)
         lost = "The task that writes the table was lost"
         try:
             async with aclosing(task_results(submit, lost, _TABLE_S_MAX)) as progress:
@@ -72,17 +93,19 @@ class RayTables:
                 yield topic, TableOutcome(is_behind=True, is_lost=is_lost, fault=str(error) if is_lost else "")
 
 
-def write_in_task(config: ClusterConfig, topics: Collection[TopicId]) -> Iterator[Outcome]:
+def write_in_task(release: str, config: ClusterConfig, job: TableJob) -> Iterator[Outcome]:
     """Write the topics' Iceberg tables inside a Ray task. Yields an ``Outcome`` when work on a table starts, and
     another when it ends. A RaylogError is yielded as the last ``Outcome``."""
     try:
-        for progress in iterate_nicely(lambda: _write(config, topics), "tables"):
+        for progress in iterate_nicely(lambda: _write(release, config, job), "tables"):
             yield Outcome(value=progress)
     except RaylogError as error:
         yield Outcome.of_error(error)
 
 
-async def _write(config: ClusterConfig, topics: Collection[TopicId]) -> AsyncGenerator[TableProgress]:
+async def _write(release: str, config: ClusterConfig, job: TableJob) -> AsyncGenerator[TableProgress]:
+    require_release(release)
+    topics = list(job.baselines)
     setup = set_up_role(config, "tables", this_node().name)
     keep_for_controller(setup)
     from raylog.actors.table_tasks import RayTasks, read_bucket
@@ -103,11 +126,11 @@ async def _write(config: ClusterConfig, topics: Collection[TopicId]) -> AsyncGen
         if registry is not None:
             registry.forget_misfits()
         tables = TableRound(catalog, namespace, source, reader, registry, clock=setup.clock, log=setup.log)
-        tables.tasks = RayTasks(setup, tables.show_progress, drained=frozenset(source.metadata.draining.values()))
+        tables.tasks = RayTasks(
+            setup, tables.show_progress, avoided=job.foreign.union(source.metadata.draining.values())
+        )
         tables.read_in_task = partial(read_bucket, config)
-        if isinstance(topics, Mapping):
-            tables.suspects = {topic for topic in topics if topics[topic][0]}
-            tables.baselines = {topic: topics[topic][1] for topic in topics}
+        tables.suspects, tables.baselines = job.suspects, job.baselines
         async with aclosing(tables.run(topics)) as progress:
             async for each in progress:
                 yield each

@@ -34,8 +34,8 @@ def start(
     Raylog outlives this process, and runs until ``stop``. If it is already running, the call applies any changed
     settings, and omitted ones keep their values.
 
-    Raises InvalidError if Ray is unreachable, a setting is invalid, or a changed setting needs a restart. Raises
-    RetryError if Raylog is not ready within two minutes.
+    Raises InvalidError if Ray is unreachable, another release is deployed, a setting is invalid, or a changed setting
+    needs a restart. Raises RetryError if Raylog is not ready within two minutes.
     """
     given = {
         name: os.fspath(value) if isinstance(value, os.PathLike) else value
@@ -59,8 +59,8 @@ def start(
 def find() -> str | None:
     """Return the value for clients' ``bootstrap.servers``, or None if Raylog is not running on this Ray cluster.
 
-    Waits while Raylog's controller is starting. Raises InvalidError if Ray is unreachable, and RetryError if the
-    controller does not respond within five minutes.
+    Waits while Raylog's controller is starting. Raises InvalidError if Ray is unreachable or another release is
+    deployed, and RetryError if the controller does not respond within five minutes.
     """
     with current_cluster() as cluster:
         return cluster.bootstrap_servers() if cluster.is_deployed else None

@@ -135,10 +135,7 @@ class LoopThread:
 
 
 def ping_role(actor: Any) -> int | None:
-    """Return the process id if a role's actor has responded to its previous ping, ``PING_GAP_S`` earlier.
-
-    This is not an actor method, because an actor keeps the methods of the release that created it.
-    """
+    """Return the process id if a role's actor has responded to its previous ping, ``PING_GAP_S`` earlier."""
     return os.getpid() if actor.startup_error is None and actor._thread.ping() else None
 
 

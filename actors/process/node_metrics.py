@@ -190,8 +190,8 @@ class RoleMetrics:
 
 
 async def keep_merging(folder: Path, clock: Clock) -> None:
-    """Merge the metrics files of exited processes, until cancelled. A thread does the work, because the backlog that an
-    earlier release has left can take many seconds."""
+    """Merge the metrics files of exited processes, until cancelled. A thread does the work, because a backlog can take
+    many seconds."""
     while True:
         with suppress(OSError):  # a full or read-only disk only postpones the merge
             await asyncio.wrap_future(begin_in_thread(lambda: merge_exited(folder, psutil.pid_exists), "metrics-merge"))

@@ -13,10 +13,13 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from raylog.actors.release import require_release
 from raylog.actors.role import RoleSetup, set_up_role
+from raylog.model.errors import RetryError
 from raylog.model.runtime import system
 from raylog.model.runtime.logs import fields
 from raylog.model.settings.registry_settings import registry_address, registry_listener
+from raylog.version import RELEASE
 
 _POLL_S: Final = 0.5
 _START_INTERVAL_S_MIN: Final = 5.0
@@ -47,7 +50,7 @@ async def keep_registry(setup: RoleSetup, node_port: int) -> None:
 
 
 def _start(setup: RoleSetup, node_port: int) -> subprocess.Popen[bytes]:
-    process = subprocess.Popen([sys.executable, "-P", "-m", __name__], stdin=subprocess.PIPE, bufsize=0)
+    process = subprocess.Popen([sys.executable, "-P", "-m", __name__, RELEASE], stdin=subprocess.PIPE, bufsize=0)
     assert process.stdin is not None
     with suppress(BrokenPipeError):
         process.stdin.write(pickle.dumps((setup.config, setup.node_id, node_port)))
@@ -76,8 +79,9 @@ def main() -> None:
     config, node_id, node_port = pickle.load(sys.stdin.buffer)
     setup = set_up_role(config, "registry", node_id)
     try:
+        require_release(sys.argv[1])
         uvloop.run(_serve(setup, node_port))
-    except (OSError, ImportError) as error:
+    except (OSError, ImportError, RetryError) as error:
         setup.log.error("the schema registry cannot start", extra=fields(error=error))
         sys.exit(1)
 

@@ -11,7 +11,7 @@ def allow_missing_token() -> Callable[[], None]:
     """Let this process and its children use Ray without authentication, if the user has neither a token nor a setting
     for it. Return a function that restores Ray's default, for use after disconnecting.
 
-    This is Ray's own behaviour up to 2.60, on which users' scripts rely. Ray warns when a head starts without a token.
+    Ray requires a token by default, but users' scripts start heads without one. Ray warns when they do.
     """
     if (
         any(name.startswith("RAY_AUTH_") for name in os.environ)
@@ -30,19 +30,14 @@ def allow_missing_token() -> Callable[[], None]:
     return restore
 
 
-def rejects_credentials(gcs_address: str, *, is_discovered: bool, timeout_s: float) -> bool:
-    """Return whether the GCS would refuse ``ray.init`` for a missing or wrong token, which Ray retries for 20 s.
-
-    ``is_discovered`` means that the address is ``auto``. Ray 2.60 uses a token by default only then.
-    """
+def rejects_credentials(gcs_address: str, timeout_s: float) -> bool:
+    """Return whether the GCS would refuse ``ray.init`` for a missing or wrong token, which Ray retries for 20 s."""
     import grpc
     from ray.exceptions import AuthenticationError
 
-    tokens = private("ray._private.authentication.authentication_token_setup:")
-    if is_discovered and hasattr(tokens, "maybe_enable_token_auth_if_token_available"):
-        tokens.maybe_enable_token_auth_if_token_available(warn_if_disabled=False)
+    ensure_token = private("ray._private.authentication.authentication_token_setup:ensure_token_if_auth_enabled")
     try:
-        tokens.ensure_token_if_auth_enabled(create_token_if_missing=False)
+        ensure_token(create_token_if_missing=False)
         _request_cluster_id(gcs_address, timeout_s)
     except AuthenticationError:
         return True

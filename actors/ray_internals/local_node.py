@@ -91,7 +91,7 @@ def watch_blocked_node(poll: Callable[[BlockedNode], Collection[str]]) -> None:
     """Patch ``ray start --block`` so that it calls ``poll`` every second once the node has started. ``poll`` returns
     the kinds of process to which Ray's own rule applies: the node ends if one of them has crashed."""
     dead_processes = private("ray._private.node:Node.dead_processes")
-    drain = getattr(private("ray._private.node:Node"), "_drain_node_before_shutdown", None)
+    drain = private("ray._private.node:Node._drain_node_before_shutdown")
 
     def watched(self: Any) -> Any:
         kinds = poll(BlockedNode(self))
@@ -99,8 +99,7 @@ def watch_blocked_node(poll: Callable[[BlockedNode], Collection[str]]) -> None:
 
     def drain_unwatched(self: Any) -> None:  # after SIGTERM, which must not look like the node's removal
         type(self).dead_processes = dead_processes
-        if drain:
-            drain(self)
+        drain(self)
 
     private("ray._private.node:Node").dead_processes = watched
     private("ray._private.node:Node")._drain_node_before_shutdown = drain_unwatched

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from raylog.actors import ray_internals
 from raylog.actors.process.lasting_errors import forget_errors, last_reason, raise_reported_error
+from raylog.actors.release import is_foreign, record_release
 from raylog.actors.settings import CONTROLLER_NAME
 from raylog.model.config import ClusterConfig, HostPort
 from raylog.model.errors import InvalidError, RetryError
@@ -144,6 +145,7 @@ def start_controller(config: ClusterConfig, *, is_alone: bool) -> Any:
     forget_errors(Path(config.run_dir))
     options = {} if is_alone else role_options(config.store, READY_TIMEOUT_S)
     deployment_id = new_deployment_id(SystemClock().wall_ms(), system_random())
+    record_release()
     return _create_controller(config, deployment_id, None if is_alone else ClusterSecret.new(), options)
 
 
@@ -217,17 +219,16 @@ def controller_status(controller: Any) -> dict[str, Any]:
 
 def bucket_of(cluster_id: str) -> str | None:
     """Ask the controller of the Raylog cluster ``cluster_id`` for the URL of its bucket. Returns None if this process
-    is not connected to the Ray cluster on which that controller runs."""
+    is not connected to the Ray cluster on which that controller runs, or runs another release."""
     import ray
 
     from raylog.actors.asking import find_actor
 
-    controller = find_actor(CONTROLLER_NAME) if ray.is_initialized() else None
+    controller = find_actor(CONTROLLER_NAME) if ray.is_initialized() and not is_foreign() else None
     if controller is None or controller_status(controller).get("cluster_id") != cluster_id:
         return None
     try:
-        # Read an attribute, because calling a method that an earlier version lacks would crash its actor.
-        return str(ray.get(ray_internals.call_in_actor(controller, getattr, "store", ""), timeout=_CALL_S_MAX)) or None
+        return str(ray.get(ray_internals.call_in_actor(controller, getattr, "store"), timeout=_CALL_S_MAX))
     except ray.exceptions.RayError:
         return None
 

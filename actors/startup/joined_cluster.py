@@ -26,6 +26,7 @@ from raylog.actors.ray_internals import (
     print_ray_errors_to_stderr,
     rejects_credentials,
 )
+from raylog.actors.release import close_foreign_actors, describe_foreign, is_foreign, refuse_foreign
 from raylog.actors.settings import (
     CONTROLLER_NAME,
     GATEWAY_PREFIX,
@@ -55,6 +56,7 @@ from raylog.model.ray_head import HEAD_REMEDY
 from raylog.model.runtime.clock import Clock, SystemClock, block
 from raylog.model.security import CredentialAlteration
 from raylog.model.settings.listener_settings import listeners_of
+from raylog.version import RELEASE
 
 if TYPE_CHECKING:
     from raylog.gateway.leaders.zone_traffic import ZoneBytes
@@ -71,7 +73,7 @@ loss."""
 
 class JoinedCluster:
     """A connection to an existing Ray cluster. Call ``connect`` first and ``leave`` last; Raylog keeps running
-    afterwards."""
+    afterwards. If Ray holds another release's deployment, the methods that would inspect it raise InvalidError."""
 
     def __init__(self, address: str, clock: Clock) -> None:
         """``address`` is the host:port of Ray's Global Control Service, or ``auto`` for this node's Ray cluster."""
@@ -132,8 +134,7 @@ class JoinedCluster:
         self._head = head
 
     def _require_token(self, head: str) -> None:
-        is_discovered = self._address == "auto" and not os.environ.get("RAY_ADDRESS")
-        if rejects_credentials(head, is_discovered=is_discovered, timeout_s=_CONNECT_S_MAX):
+        if rejects_credentials(head, _CONNECT_S_MAX):
             raise InvalidError(
                 f"Ray's authentication token for {head} is missing or wrong: set RAY_AUTH_MODE=token before this "
                 "program starts, and put the cluster's token in ~/.ray/auth_token or RAY_AUTH_TOKEN."
@@ -172,7 +173,12 @@ class JoinedCluster:
             check()
             check_constructor()
 
-        addresses = self._wait_until_serving(controller, resolved, check_both)
+        try:
+            addresses = self._wait_until_serving(controller, resolved, check_both)
+        except RetryError:
+            _warn_of_other_releases(controller, warn)  # such a node may be the only one with a leader's WAL
+            raise
+        _warn_of_other_releases(controller, warn)
         if users:
             ask_controller(controller, "alter_credentials", list(users))
         for warning in self._ray_warnings():
@@ -180,8 +186,7 @@ class JoinedCluster:
         return resolved, addresses
 
     def settings(self) -> ClusterConfig | None:
-        """Return the running deployment's settings, or None if it is still starting or was started by an earlier Raylog
-        release."""
+        """Return the running deployment's settings, or None if it is still starting."""
         from raylog.actors.launcher import current_settings
 
         return current_settings()
@@ -309,10 +314,15 @@ class JoinedCluster:
             )
 
     def stop(self, step: Step) -> None:
-        """Shut down every running role gracefully."""
-        from raylog.actors.launcher import close_roles
+        """Shut down every running role gracefully, whichever release it runs."""
+        from raylog.actors.launcher import close_actors, close_roles
 
-        close_roles(step)
+        close_roles(step, close_foreign_actors if is_foreign() else close_actors)
+
+    def require_stoppable(self) -> None:
+        """Raise NotFoundError if there is no deployment of any release."""
+        if not is_foreign():
+            self.check()
 
     def leave(self) -> None:
         import ray
@@ -322,6 +332,7 @@ class JoinedCluster:
     def _controller(self) -> Any:
         from raylog.actors.asking import find_actor
 
+        refuse_foreign()
         return find_actor(CONTROLLER_NAME)
 
 
@@ -373,6 +384,11 @@ def apply_settings(cluster: JoinedCluster, changed: Change, step: Step, *, all_o
             "Running nodes keep their relay setting: replace them, or run 'raylog drain NODE' and then 'raylog drain "
             "NODE --undo' for one at a time."
         )
+
+
+def _warn_of_other_releases(controller: Any, warn: Step) -> None:
+    for node, release in controller_status(controller).get("other_releases", {}).items():
+        warn(f"Warning: {describe_foreign(node, release, RELEASE)}")
 
 
 def _ask_gateways(call: Callable[[Any], Any]) -> list[Any]:

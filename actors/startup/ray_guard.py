@@ -29,11 +29,12 @@ from typing import Final, NoReturn
 import psutil
 
 from raylog.actors.ray_internals import GcsReader, restart_stranded_actors
-from raylog.actors.settings import NAMESPACE, SETTINGS_KEY
+from raylog.actors.release import require_own_state
+from raylog.actors.settings import NAMESPACE, RELEASE_KEY, SETTINGS_KEY
 from raylog.actors.startup.gcs_guard import GcsGuard, NoMarker, Reading, guarded_nodes
 from raylog.actors.this_node import zone_of
 from raylog.model.config import ClusterConfig, HostPort
-from raylog.model.errors import RaylogError
+from raylog.model.errors import InvalidError, RaylogError
 from raylog.model.runtime import system
 from raylog.model.runtime.clock import Clock, SystemClock, block, system_random
 from raylog.model.runtime.patience import PatientTimeout
@@ -66,10 +67,15 @@ class GuardedCluster:
 
 
 def read_cluster(gcs: GcsReader) -> GuardedCluster | None:
-    """Return None if Raylog is not running or needs no guard. Raises OSError if the GCS does not respond."""
+    """Return None if Raylog is not running or needs no guard. Raises OSError if the GCS does not respond, and
+    InvalidError if it holds another release's deployment."""
+    release = gcs.kv_get(RELEASE_KEY, NAMESPACE)
+    if (stored := gcs.kv_get(SETTINGS_KEY, NAMESPACE)) is None or release != gcs.kv_get(RELEASE_KEY, NAMESPACE):
+        return None  # no deployment, or one that is just starting or stopping
+    require_own_state(release)
     nodes = gcs.live_nodes()
     heads = [node for node in nodes if node.is_head_node]
-    if len(nodes) == 1 or not heads or (stored := gcs.kv_get(SETTINGS_KEY, NAMESPACE)) is None:
+    if len(nodes) == 1 or not heads:
         return None
     deployment_id, config = pickle.loads(stored)
     head = max(heads, key=lambda node: node.start_time_ms)  # a restarted GCS still lists its predecessor's node
@@ -144,7 +150,7 @@ class _Watch:
         self._guard = GcsGuard(clock.monotonic())
         self._cluster: GuardedCluster | None = None
         self._refresh_at_s = clock.monotonic()
-        self._responder = ""
+        self._responder = self._refusal = ""
         self._marker_reader = MarkerReader(clock)
         self._suspended: psutil.Process | None = None
 
@@ -160,8 +166,13 @@ class _Watch:
     def _refresh(self) -> None:
         """Read the nodes regularly, and just before a suspension, because a zone may have left."""
         if self._suspended is None and (self._guard.is_suspended or self._clock.monotonic() >= self._refresh_at_s):
-            with suppress(OSError):
-                self._cluster = read_cluster(self._gcs)
+            try:
+                with suppress(OSError):
+                    self._cluster, self._refusal = read_cluster(self._gcs), ""
+            except InvalidError as error:
+                if str(error) != self._refusal:
+                    _log.error("%s", error)
+                self._cluster, self._refusal = None, str(error)
             self._refresh_at_s = self._clock.monotonic() + _REFRESH_S
         if self._cluster is None:
             self._guard = GcsGuard(self._clock.monotonic())

@@ -122,10 +122,11 @@ def _write_table(config: ClusterConfig, topic: TopicId) -> float:
 
 
 def _timed_round(config: ClusterConfig, topic: TopicId) -> tuple[TableOutcome, float]:
-    from raylog.actors.tables import write_in_task
+    from raylog.actors.tables import TableJob, write_in_task
+    from raylog.version import RELEASE
 
     start_s = time.process_time()
-    *_, last = write_in_task(config, [topic])
+    *_, last = write_in_task(RELEASE, config, TableJob(baselines={topic: {}}, suspects=set(), foreign=frozenset()))
     return last.unwrap()[1], time.process_time() - start_s
 
 

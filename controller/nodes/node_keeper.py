@@ -49,6 +49,8 @@ class NodeKeeper:
         effect."""
         leaders.watch.away = self._away_by_name
         self._lost: frozenset[str] = frozenset()
+        self.other_releases: dict[str, str] = {}
+        """The release of each node that is not reported because it has another than this controller, by name."""
         self._lacking: frozenset[tuple[str, str]] = frozenset()
         self._opened: set[str] = set()
         """The start ids of nodes whose gateways have been started."""

@@ -33,7 +33,6 @@ from raylog.controller.scaling.sizer import (
     Sizer,
     SizeRule,
     Standing,
-    Stays,
     Verdict,
 )
 from raylog.controller.scaling.supervisor import PolicySupervisor
@@ -44,8 +43,6 @@ from raylog.model.runtime.logs import fields
 
 _STARTING_S = 30.0
 """For this long, the gateways of a new or returning node count as capacity although they have not reported."""
-_NEWER = (Stays.ONLY_IN_ZONE, Stays.KEPT)
-"""Reasons reported under a separate key, because Raylog 0.1's commands fail on reasons that they do not know."""
 
 
 @dataclass(eq=False)
@@ -319,8 +316,7 @@ def _describe(result: ScalingRound) -> dict[str, object]:
         "demands": [_demand(demand) for demand in result.view.demands],
         "leaving": [node.name for node in result.view.standing(Standing.LEAVING)],
         "given_back": [node.name for node in result.view.standing(Standing.LEFT)],
-        "staying": {name: why.value for name, why in plan.staying.items() if why not in _NEWER},
-        "staying_too": {name: why.value for name, why in plan.staying.items() if why in _NEWER},
+        "staying": {name: why.value for name, why in plan.staying.items()},
         "asked_for": None if plan.request is None else plan.request.total,
     }
 

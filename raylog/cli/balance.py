@@ -155,7 +155,7 @@ def explain_node_count(report: dict[str, Any] | None) -> str:
             "Autoscaling is off. To enable it on a Ray cluster, set raylog.scaling.nodes.max above "
             "raylog.scaling.nodes.min."
         )
-    staying = {**report["staying"], **report.get("staying_too", {})}
+    staying = report["staying"]
     reasons = ", ".join(f"{node} {_STAY_REASONS[reason]}" for node, reason in staying.items())
     policy = report.get("policy")
     is_held = policy and policy["proposed"] is not None and report["verdict"] in _OF_THE_DEFAULT_POLICY

@@ -7,6 +7,7 @@ from typing import Annotated, Any
 
 import typer
 
+from raylog.actors.release import describe_foreign
 from raylog.cli.balance import explain_node_count
 from raylog.cli.cluster_options import joined
 from raylog.cli.copies.standby_text import replication_lines
@@ -100,6 +101,8 @@ def _fetch_status(
         "groups": [{"group": group.name, "state": group.state} for group in listing.groups],
         "groups_error": str(listing.errors[0]) if listing.errors else None,
         "missing_nodes": list(balance.get("missing_nodes", ())),
+        "release": balance.get("release"),
+        "other_releases": balance.get("other_releases", {}),
         "follows": _follows(cluster) if has_controller else None,
         "moving": moves_in_progress(cluster) if has_controller else [],
         "leaderless": sum(len(metadata.topics[name].partitions) for name in names) - len(offsets),
@@ -150,6 +153,7 @@ def _print(report: dict[str, Any]) -> None:
         title=f"cluster {report['cluster']}",
     )
     _print_missing(report["missing_nodes"])
+    _print_other_releases(report)
     _print_standby_controller(report["standby_controller"])
     _print_follows(report["follows"])
     print_table(
@@ -184,7 +188,8 @@ def show_nodes(address: str, *, json: bool) -> None:
         [_node(node, brokers.get(node["node"]), report) for node in report["nodes"]],
         title=f"cluster {report['cluster_id']}",
     )
-    _print_missing(report.get("missing_nodes", ()))
+    _print_missing(report["missing_nodes"])
+    _print_other_releases(report)
     _print_standby_controller(report.get("standby_controller"))
     _print_follows(report.get("follows"))
     print_table(
@@ -203,6 +208,11 @@ def show_nodes(address: str, *, json: bool) -> None:
 def _print_missing(nodes: Sequence[str]) -> None:
     if nodes:
         say(f"missing: {', '.join(nodes)}  (run 'raylog doctor' for advice)")
+
+
+def _print_other_releases(report: dict[str, Any]) -> None:
+    for node, release in report["other_releases"].items():
+        say(describe_foreign(node, release, report["release"]))
 
 
 def _node(node: dict[str, Any], broker: dict[str, Any] | None, report: dict[str, Any]) -> tuple[object, ...]:

@@ -9,17 +9,22 @@ from typing import Final
 
 from raylog.model.errors import RetryError
 
-RAYLOG: Final = (sys.executable, "-m", "raylog.cli.main")
+_MAIN: Final = ("-m", "raylog.cli.main")
+RAYLOG: Final = (sys.executable, *_MAIN)
 """The command prefix that runs the CLI."""
 
 
 def raylog(
-    *arguments: str, env: Mapping[str, str] | None = None, timeout_s: float | None = None, check: bool = True
+    *arguments: str,
+    env: Mapping[str, str] | None = None,
+    timeout_s: float | None = None,
+    check: bool = True,
+    python: str = sys.executable,
 ) -> subprocess.CompletedProcess[str]:
     """Run a ``raylog`` command in ``env`` (default: this process's environment). If it fails and ``check`` is true,
     raise RetryError with its last line of output."""
     done = subprocess.run(
-        [*RAYLOG, *arguments],
+        [python, *_MAIN, *arguments],
         env=env,
         capture_output=True,
         text=True,

@@ -6,11 +6,11 @@ uses an existing cluster through its Kafka port and ``raylog drain``.
 
 import contextlib
 import json
+import shutil
 import subprocess
 import sys
 import threading
-from collections.abc import Callable, Mapping
-from functools import partial
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Final, Self
 
@@ -19,7 +19,7 @@ import psutil
 from raylog.lab import faults
 from raylog.lab.command import last_line, raylog
 from raylog.lab.experiment import HEAD, Event, Kind, LocalCluster, RunningCluster
-from raylog.lab.ray_cluster import AutoscalingRay, RayCluster, RayNode
+from raylog.lab.ray_cluster import GCS_FOLDER, AutoscalingRay, RayCluster, RayNode
 from raylog.lab.watch import Counts, from_folder, from_pages
 from raylog.model.errors import RetryError
 from raylog.scaling.process import check_policy
@@ -35,8 +35,6 @@ _IDLE_S: Final = 6.0
 _PAUSE_S: Final = 0.2
 _FIND_ATTEMPTS: Final = 100
 """The number of attempts to find an event's target process."""
-_REFUSALS_MAX: Final = 12
-_REFUSED_PAUSE_S: Final = 3.0
 
 Say = Callable[[str], None]
 _REAL_DRAIN_S_MAX = 600
@@ -52,8 +50,10 @@ class LocalLab:
         self._ray = AutoscalingRay(folder) if spec.autoscaled else RayCluster(folder)
         self._nodes: dict[str, RayNode] = {}
         self._adding = threading.Lock()
+        self._upgrading = threading.Lock()
         self._ended = threading.Event()
         self._brake = folder / "brake"
+        self._config = folder / "raylog.toml"
 
     @property
     def bootstrap(self) -> str:
@@ -64,13 +64,11 @@ class LocalLab:
         try:
             if self._spec.policy:
                 check_policy(read_policy(self._spec.policy, self._spec.policy_options))
-            self._start_nodes()
-            config = self._folder / "raylog.toml"
-            config.write_text(config_text(self._spec, self._folder, self._brake), encoding="utf-8")
+            self._config.write_text(config_text(self._spec, self._folder, self._brake), encoding="utf-8")
             (self._folder / "wal").mkdir()
-            self._say("starting Raylog")
-            self._ray.raylog("start", "--address", self._ray.address, "--config", str(config))
-            self._ray.run_version(None)
+            if self._spec.earlier:
+                self._ray.run_version(Path(self._spec.earlier))
+            self._start(self._spec.nodes, {})
         except BaseException:
             self._ray.close()
             raise
@@ -91,15 +89,20 @@ class LocalLab:
         """Carry out an experiment's event, such as killing a node, and wait until it is over and any temporary fault
         has ended.
 
-        Calls ``on_disruption`` just before a kill, pause or preemption stops processes. Raises RaylogError on failure.
+        Calls ``on_disruption`` just before a kill, pause, preemption or upgrade stops processes. Raises RaylogError
+        on failure.
         """
+        with self._upgrading:  # the other events need a running cluster
+            pass
         match event.kind:
             case Kind.ADD:
                 self._add(event.node)
             case Kind.DRAIN:
                 self._drain(event.node)
             case Kind.UPGRADE:
-                self._upgrade()
+                with self._upgrading:
+                    on_disruption()
+                    self._upgrade()
             case Kind.PREEMPT:
                 self._ray.give_notice(self._nodes[event.node])
                 if not self._ended.wait(event.notice_s):
@@ -144,51 +147,29 @@ class LocalLab:
     def _drain(self, node: str) -> None:
         self._ray.raylog("drain", node, "--address", self._ray.address, "--timeout", str(_DRAIN_S_MAX))
 
-    def replace_node(self, name: str, sources: Path | None) -> None:
-        """Drain a node, and restart it from the Raylog source folder ``sources``, or with this version if None."""
-        node = self._nodes[name]
-        self._retry_step(partial(self._drain, name))
-        node.shut_down()
-        if name == HEAD:
-            self._ray.kill_gcs()  # the new head starts a GCS from the stored state
-        with self._adding:
-            self._ray.run_version(sources)
-            self._nodes[name] = self._ray.add_node(name, is_head=name == HEAD, port=node.port)
-
     def _upgrade(self) -> None:
-        """Perform a rolling upgrade to this version, head last. Then run ``raylog upgrade finish``."""
-        for name in sorted(self._nodes, reverse=True):
-            if self._nodes[name].family():
-                self.replace_node(name, None)
-        self._retry_step(partial(self._ray.raylog, "upgrade", "finish", "--yes", "--bootstrap-server", self.bootstrap))
+        """Stop Raylog, restart Ray on the running nodes with this version, and start Raylog again."""
+        running = [name for name, node in self._nodes.items() if node.family()]
+        self._ray.raylog("stop", "--address", self._ray.address)
+        self._ray.close()
+        shutil.rmtree(self._folder / GCS_FOLDER)  # otherwise Ray would wait for the killed nodes
+        self._ray.run_version(None)
+        self._start(running, {name: node.port for name, node in self._nodes.items()})
 
-    def _retry_step(self, step: Callable[[], object]) -> None:
-        """Run one step of a rolling upgrade, retrying if the cluster rejects it.
-
-        Rejections are expected until Raylog's processes are running again on the node that was restarted last.
-        """
-        for _ in range(_REFUSALS_MAX):
-            with contextlib.suppress(RetryError):
-                step()
-                return
-            if self._ended.wait(_REFUSED_PAUSE_S):
-                break
-        step()
-
-    def _start_nodes(self) -> None:
-        if self._spec.earlier:
-            self._ray.run_version(Path(self._spec.earlier))
-        for name in self._spec.nodes:
+    def _start(self, names: Sequence[str], ports: Mapping[str, int]) -> None:
+        for name in names:
             self._say(f"starting node {name}")
             if isinstance(self._ray, AutoscalingRay):
                 further = self._spec.autoscaled
                 self._nodes[name] = self._ray.start(name, further, version=_AUTOSCALER, idle_s=_IDLE_S)
             else:
-                self._add(name)
+                self._add(name, ports.get(name))
+        self._say("starting Raylog")
+        self._ray.raylog("start", "--address", self._ray.address, "--config", str(self._config))
 
-    def _add(self, name: str) -> None:
+    def _add(self, name: str, port: int | None = None) -> None:
         with self._adding:  # the newest raylet is the one that was just started
-            self._nodes[name] = self._ray.add_node(name, is_head=name == HEAD)
+            self._nodes[name] = self._ray.add_node(name, is_head=name == HEAD, port=port)
 
     def _processes(self, event: Event) -> list[psutil.Process]:
         """Return the event's target processes, waiting for them to start if necessary. Raises RetryError if none

@@ -19,13 +19,15 @@ from pathlib import Path
 
 import psutil
 
-from raylog.actors.settings import PRELOAD_VARIABLE, prepare_environment, require_token
+from raylog.actors.settings import prepare_environment, require_token
 from raylog.lab.command import last_line, raylog
 from raylog.lab.faults import cut_power, send
 from raylog.lab.guardian import MARK_VARIABLE, kill_marked, marked, start_guardian
 from raylog.lab.ports import free_port
 from raylog.model.errors import RetryError
 
+GCS_FOLDER = "gcs"
+"""The subfolder in which the GCS keeps its state by default."""
 _START_S = 180
 _COMMAND_S = 150
 _SHUTDOWN_S_MAX = 10
@@ -75,25 +77,32 @@ class RayCluster:
         """Keep the cluster's files in ``folder``, including the state of Ray's GCS unless ``store`` is given."""
         self.gcs_port = free_port()
         self._folder = folder
+        self._python = sys.executable
         self._mark = f"{os.getpid()}-{self.gcs_port}"
         self._restarted: list[subprocess.Popen[bytes]] = []
         self._guardian: subprocess.Popen[bytes] | None = None
         self._env = {**os.environ, MARK_VARIABLE: self._mark}
         prepare_environment(self._env)
         require_token(self._env)
-        self._store = store or folder_store(folder / "gcs")
+        self._store = store or folder_store(folder / GCS_FOLDER)
         self._env |= self._store.environment
 
     def run_version(self, sources: Path | None) -> None:
         """Run subsequent nodes and commands from the Raylog source folder ``sources``, or from this version if None."""
-        for name in (*_PATH_VARIABLES, PRELOAD_VARIABLE):
+        self._python = sys.executable
+        for name in _PATH_VARIABLES:
             self._env.pop(name, None)
         if sources is None:
             self._env |= {name: os.environ[name] for name in _PATH_VARIABLES if name in os.environ}
         else:
             # Keep the working directory off sys.path, since it may contain the current version.
-            self._env |= {"PYTHONPATH": str(sources), "PYTHONSAFEPATH": "1", PRELOAD_VARIABLE: "actors.warm"}
-        prepare_environment(self._env)
+            self._env |= {"PYTHONPATH": str(sources), "PYTHONSAFEPATH": "1"}
+
+    def run_installed(self, python: Path) -> None:
+        """Run subsequent nodes and commands with the Raylog and Ray of another virtual environment."""
+        self._python = str(python)
+        self._env.pop("PYTHONPATH", None)
+        self._env["PYTHONSAFEPATH"] = "1"
 
     @property
     def address(self) -> str:
@@ -144,7 +153,7 @@ class RayCluster:
     def raylog(self, *arguments: str, check: bool = True) -> subprocess.CompletedProcess[str]:
         """Run a ``raylog`` command line in the cluster's environment. Raises RetryError if it fails, unless ``check``
         is false."""
-        return raylog(*arguments, env=self._env, timeout_s=_COMMAND_S, check=check)
+        return raylog(*arguments, env=self._env, timeout_s=_COMMAND_S, check=check, python=self._python)
 
     def processes(self, name: str = "") -> list[psutil.Process]:
         """Return all processes of the cluster whose command line contains ``name``."""
@@ -189,7 +198,7 @@ class RayCluster:
         )
 
     def _run_ray(self, *arguments: str) -> None:
-        """Run Ray's command line as this version's ``raylog ray`` does, which tolerates slow starts and contacts no
+        """Run Ray's command line as ``raylog ray`` does, which tolerates slow starts and contacts no
         cloud's metadata service. Unlike that command, it leaves no supervisor, even for an autoscaler."""
         # With -E, only the node's processes import the sources given to run_version.
         flags = ("-P", "-E") if "PYTHONSAFEPATH" in self._env else ("-P",)
@@ -197,7 +206,7 @@ class RayCluster:
         output = self._folder / "ray.log"
         with output.open("ab") as out:
             done = subprocess.run(
-                [sys.executable, *flags, "-c", _RUN_RAY, *arguments],
+                [self._python, *flags, "-c", _RUN_RAY, *arguments],
                 env=self._env,
                 stdout=out,
                 stderr=out,
@@ -281,7 +290,7 @@ class AutoscalingRay(RayCluster):
         ``version`` selects autoscaler version 1 or 2. With ``own_disks``, each node's ``raylog.io/disk`` label is set
         to the node's name.
         """
-        self.ports = {name: free_port() for name in (head, *names)}
+        self.ports = {name: self.ports.get(name) or free_port() for name in (head, *names)}
         labels = {
             name: node_labels(name, port, **({"disk": name} if own_disks else {})) for name, port in self.ports.items()
         }

@@ -3,18 +3,13 @@
 import os
 import subprocess
 import sys
-from importlib.metadata import version
 from pathlib import Path
-
-from packaging.version import Version
 
 from raylog import cluster
 from raylog.lab.command import raylog
 from tests.harness.offline import ADDRESS
 
 SMALL = ("--num-cpus=1", "--object-store-memory=80000000")
-LOOKS_FOR_TOKEN = Version(version("ray")) >= Version("2.60")
-"""The oldest supported Ray neither uses a token unasked, nor warns of a missing one."""
 
 
 def start_node(*options):
@@ -28,7 +23,7 @@ def start_node(*options):
 
 def without_token():
     output = start_node("--head", "--include-dashboard=false")
-    assert "authentication is disabled" in output or not LOOKS_FOR_TOKEN, output
+    assert "authentication is disabled" in output, output
     start_node(f"--address={ADDRESS}:6379")
     assert "not running" in raylog("status", f"--address={ADDRESS}:6379", check=False).stderr
     for _ in range(2):
@@ -38,8 +33,6 @@ def without_token():
 
 def with_token():
     raylog("ray", "get-auth-token", "--generate")
-    if not LOOKS_FOR_TOKEN:
-        os.environ["RAY_AUTH_MODE"] = "token"
     start_node("--head", "--include-dashboard=false")
     assert "not running" in raylog("status", "--address=auto", check=False).stderr
     (Path.home() / ".ray/auth_token").unlink()

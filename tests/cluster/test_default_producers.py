@@ -7,10 +7,11 @@ from confluent_kafka import Producer
 from raylog.client.cluster import Cluster
 from raylog.client.controller import balance_of
 from raylog.client.moves import order_moves, unfinished_moves
-from tests.cluster.backlog import PARTITIONS
 from tests.harness.load import create_topic, read_all, until
 
 pytestmark = pytest.mark.timeout(480)
+
+PARTITIONS = 4
 
 
 class NumberedProducer:

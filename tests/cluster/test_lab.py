@@ -10,7 +10,9 @@ from raylog.lab.command import raylog
 from raylog.lab.outcome import Outcome
 from raylog.lab.report.html import outcome_of
 from raylog.lab.servers.kafka_server import missing_tools
+from tests.ci.steps import RELEASES
 from tests.harness.cluster import running
+from tests.released.sources import extract_server
 
 pytestmark = pytest.mark.timeout(480)
 
@@ -35,6 +37,15 @@ seconds: 2
 cluster: {nodes: 1, spares: 0}
 topics: [{name: orders, partitions: 2}]
 load: [{topic: orders, rate: 20}]
+"""
+UPGRADE = """\
+seconds: 10
+cluster: {{nodes: 2, spares: 0, earlier: {earlier}}}
+topics: [{{name: orders, partitions: 2}}]
+load: [{{topic: orders, rate: 20}}]
+events:
+  - {{at: 2, do: upgrade}}
+  - {{at: 4, do: kill, role: leader}}
 """
 MOVE_IN = """\
 title: Topics move here
@@ -95,6 +106,14 @@ def test_an_experiment_runs_on_a_branch_and_leaves_the_real_bucket_unchanged(tmp
     assert f"on a branch of {cluster.store_url}, which has 1 topic." in outcome.about
     raylog("branch", "delete", str(tmp_path / "kept" / "bucket"), "--yes")
     assert {path for path in (real / "bucket").rglob("*") if path.is_file()} == before
+
+
+def test_an_upgrade_is_a_stop_and_a_start_for_which_later_events_wait(tmp_path: Path) -> None:
+    extract_server(RELEASES[-1], earlier := tmp_path / "released")
+    outcome = _run(UPGRADE.format(earlier=earlier), tmp_path)
+    assert outcome.counts["acknowledged"] == outcome.counts["sent"] > 100
+    assert [mark.label for mark in outcome.marks] == ["upgrade", "kill leader"]
+    assert "upgrade" in {absence.cause for absence in outcome.absences}
 
 
 @with_kafka

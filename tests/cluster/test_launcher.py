@@ -21,14 +21,16 @@ import ray
 from raylog.actors.launcher import RayLauncher, leader_placement, start_actor
 from raylog.actors.nodes import RayNodes
 from raylog.model.config import ClusterConfig
+from raylog.model.runtime.logs import role_logger
 from raylog.protocol.handshake import ClusterSecret
 
 class OnlyOnB:
-    pass
+    def __init__(self, release):
+        pass
 
 ray.init(address=sys.argv[1], namespace=NAMESPACE, log_to_driver=False, configure_logging=False)
 start_actor(OnlyOnB, leader_name(1, 1), placement=leader_placement({"raylog.io/node": "b"}, "", None))
-launcher = RayLauncher(ClusterConfig(), RayNodes(ClusterConfig()), ClusterSecret.new())
+launcher = RayLauncher(ClusterConfig(), RayNodes(ClusterConfig()), ClusterSecret.new(), role_logger("test"))
 for _ in sys.stdin:
     print("starting", *(asyncio.run(launcher.is_starting(id_, frozenset())) for id_ in (1, 2)), flush=True)
 """

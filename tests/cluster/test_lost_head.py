@@ -64,7 +64,6 @@ def test_a_suspended_gcs_is_reported_and_blocks_no_command(
         done = cluster.raylog(*command, "--address", cluster.address, check=False)
         _assert_one_line(done.returncode, done.stderr)
     until(lambda: _gcs_up(metrics) == [0], "the metrics show the loss")  # a scrape has the previous probe's result
-    assert "Ray's head is not responding" in _ask(cluster, head, "upgrade", "status").stderr
     assert _REMEDY in _ask(cluster, head, "status").stderr
     # The advice depends on whether the controller had restarted before the suspension.
     assert "leave the other nodes running" in _findings(cluster, head)["lost-head"]["advice"].lower()

@@ -135,7 +135,7 @@ def test_another_programs_request_holds_while_raylog_needs_fewer_nodes(
     start_raylog("--config", str(config))
     until(lambda: size().get("asked_for") == 1, "Raylog has made its request")
     subprocess.run([sys.executable, "-c", REQUEST_TWO_NODES, cluster.address], env=cluster.environment, check=True)
-    until(lambda: "kept" in size()["staying_too"].values(), "Ray has kept the node, although Raylog drained it")
+    until(lambda: "kept" in size()["staying"].values(), "Ray has kept the node, although Raylog drained it")
 
 
 def test_the_example_policy_scales_ahead_of_the_load_and_the_default_replaces_a_hanging_one(

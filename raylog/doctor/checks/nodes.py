@@ -220,6 +220,18 @@ def missing_nodes(cluster: ClusterFacts) -> Iterator[Finding]:
 
 
 @checks(ClusterFacts)
+def other_releases(cluster: ClusterFacts) -> Iterator[Finding]:
+    balance = cluster.balance or {}
+    for name, release in balance.get("other_releases", {}).items():
+        yield Finding(
+            severity=Severity.WARNING,
+            what=f"Node {quoted(name)} has Raylog {release}, but the deployment runs {balance['release']}.",
+            evidence="One cluster runs one release, so the controller starts nothing on that node.",
+            advice=f"Install {balance['release']} on the node, and restart Ray there.",
+        )
+
+
+@checks(ClusterFacts)
 def sick_brokers(cluster: ClusterFacts) -> Iterator[Finding]:
     for name in (cluster.balance or {}).get("sick_brokers", ()):
         yield Finding(

@@ -19,13 +19,14 @@ from raylog.model.limits.units import MIB
 from raylog.model.runtime import system
 from raylog.partition.compaction import CompactionPlan
 from raylog.storage.slot_events import Swap
+from raylog.version import RELEASE
 
 JOB = CompactionJob(number=5, epoch=LogEpoch(1), writer_id=bytes(16), plan=CompactionPlan(level=1, pieces=()))
 
 
 def run(monkeypatch: pytest.MonkeyPatch, work: Any) -> Any:
     monkeypatch.setattr(compaction, "_compact", work)
-    return compaction.compact_in_task(ClusterConfig(), LeaderId(1), JOB)
+    return compaction.compact_in_task(RELEASE, ClusterConfig(), LeaderId(1), JOB)
 
 
 def test_a_job_runs_with_less_priority_than_its_process(monkeypatch):

@@ -246,22 +246,17 @@ async def test_a_node_is_reachable_if_any_of_its_listeners_is(sockets, raylet, g
 
 @pytest.mark.parametrize(
     ("said", "reaches"),
-    [(True, True), (False, False), (None, True), (GetTimeoutError("no word"), True)],
+    [(True, True), (False, False), (GetTimeoutError("no word"), True)],
 )
 async def test_a_nodes_gateway_reports_whether_it_reaches_the_bucket(monkeypatch, said, reaches) -> None:
-    """``said`` is None for a gateway of an earlier version."""
-
     def get(asked, timeout):
-        if asked is hasattr:
-            return said is not None
         assert asked == "raylog-gateway-a.1234-0"
-        assert said is not None, "the call would end its process"
         if isinstance(said, Exception):
             raise said
         return said
 
     def actor(name, _):
-        return Mock(reaches_bucket=Mock(remote=lambda: name), __ray_call__=Mock(remote=lambda function, _: function))
+        return Mock(reaches_bucket=Mock(remote=lambda: name))
 
     monkeypatch.setattr("ray.get_actor", actor)
     monkeypatch.setattr("ray.get", get)

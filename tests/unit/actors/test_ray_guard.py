@@ -13,13 +13,14 @@ import pytest
 
 from raylog.actors import ray_internals
 from raylog.actors.launcher import stored_settings
-from raylog.actors.settings import NAMESPACE, SETTINGS_KEY
+from raylog.actors.settings import NAMESPACE, RELEASE_KEY, SETTINGS_KEY
 from raylog.actors.startup.gcs_guard import NoMarker
 from raylog.actors.startup.ray_guard import MarkerReader, read_cluster, suspended
 from raylog.model.config import ClusterConfig
 from raylog.model.runtime.clock import SystemClock
 from raylog.storage.keys import TAKEOVER_KEY
 from raylog.storage.takeover_marker import TakeoverMarker
+from raylog.version import RELEASE
 from tests.harness.load import until
 
 MARKER = TakeoverMarker(deployment_id="ours", node="b", since_ms=1)
@@ -51,7 +52,8 @@ def node(name, zone, *, is_head=False, start_ms=0):
 
 
 def guarded_hosts(nodes, settings=SETTINGS):
-    cluster = read_cluster(SimpleNamespace(live_nodes=lambda: nodes, kv_get=lambda *_: settings))
+    keys = {SETTINGS_KEY: settings, RELEASE_KEY: RELEASE.encode()}
+    cluster = read_cluster(SimpleNamespace(live_nodes=lambda: nodes, kv_get=lambda key, _: keys[key]))
     return cluster and {raylet.host for raylet in cluster.raylets.values()}
 
 

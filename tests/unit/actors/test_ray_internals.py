@@ -44,7 +44,6 @@ def test_only_the_tested_range_of_ray_is_accepted():
     dependencies = map(Requirement, tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"])
     (accepted,) = [dependency.specifier for dependency in dependencies if dependency.name == "ray"]
     (locked,) = re.findall(r"^ray==(.+)", (ROOT / "constraints.txt").read_text(), re.MULTILINE)
-    oldest, newest = map(Version, re.findall(r"^RAY_\w+est +:= (.+)", (ROOT / "Makefile").read_text(), re.MULTILINE))
     assert locked in accepted
     assert ray.__version__ in accepted
-    assert accepted == f">={oldest},<{newest.major}.{newest.minor + 1}"
+    assert accepted == f">={locked},<{Version(locked).major}.{Version(locked).minor + 1}"

@@ -30,7 +30,7 @@ async def test_only_what_a_task_was_writing_is_to_blame(
     monkeypatch.setattr(tables, "task_results", results)
     found = [
         each
-        async for each in tables.RayTables(ClusterConfig(), dict, AsyncMock(return_value={})).write(
+        async for each in tables.RayTables(ClusterConfig(), dict, set, AsyncMock(return_value={})).write(
             [DONE, BEGUN, WAITING]
         )
     ]

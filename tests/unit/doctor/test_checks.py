@@ -245,6 +245,7 @@ CASES: list[tuple[str, Any, str, Any]] = [
     ("lost-head", ClusterFacts(gcs_responds=False), "A controller responds", ClusterFacts(gcs_responds=None)),
     ("active-standby-controller", HANDING_BACK, "has not handed back", TAKEN_OVER),
     ("unready-standby-controller", replace(STARTING, lacks_standby_controller=True), "starting on node 'b'", STARTING),
+    ("other-releases", balance(release="2.0", other_releases={"b": "1.0"}), "Install 2.0", balance(other_releases={})),
     ("sick-brokers", balance(sick_brokers=["b"]), "raylog drain b", balance(sick_brokers=[])),
     ("missing-nodes", balance(missing_nodes=["b", "c"]), "Nodes are missing: b, c.", balance(missing_nodes=[])),
     ("unreachable-advertised-addresses", reaching("timed out"), "timed out", reaching("")),

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from raylog.actors import ray_internals
-from raylog.actors.table_tasks import RayTasks, places_of, write_table_files
+from raylog.actors.table_tasks import RayTasks, places_of
 
 
 def places(**nodes):
@@ -35,9 +35,5 @@ async def test_draining_nodes_get_tasks_only_if_there_are_no_others(monkeypatch,
     rows = [{"NodeID": name, "Alive": True, "Resources": {"CPU": cpus[name], "memory": 8 << 30}} for name in cpus]
     monkeypatch.setattr("ray.nodes", lambda: rows)
     monkeypatch.setattr(ray_internals, "draining_node_ids", lambda: {"preempted"})
-    tasks = RayTasks(SimpleNamespace(rng=random.Random(0)), lambda: None, drained=drained)
+    tasks = RayTasks(SimpleNamespace(rng=random.Random(0)), lambda: None, avoided=drained)
     assert await asyncio.to_thread(lambda: tasks.width) == width
-
-
-def test_a_node_declines_the_work_of_another_release():
-    assert write_table_files(None, "0.0.1", 1, b"") is None
