@@ -39,5 +39,13 @@ class Change(NamedTuple):
     """Maps the beginning of ``file::name[parameters]`` to a regular expression that those tests' errors must match."""
 
 
-CHANGES: tuple[Change, ...] = ()
+CHANGES: tuple[Change, ...] = (
+    Change(
+        "The command 'raylog upgrade' is gone, because the first start on an older bucket upgrades it.",
+        {
+            "test_cli.py::test_a_new_cluster_has_no_pending_upgrade_": "No such command 'upgrade'",
+            "test_lost_head.py::test_an_upgrade_does_not_wait_for_a_silent_head": "No such command 'upgrade'",
+        },
+    ),
+)
 """Empty this list when you add a release. A listed test that passes, fails differently or is missing is an error."""
