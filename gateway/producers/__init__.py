@@ -2,7 +2,6 @@
 
 - ``sender`` sends one connection's batches in order, and handles moves and failures.
 - ``delivery`` holds the state of one request, and builds its response.
-- ``older_leaders`` sends batches to leaders that may not know shared tables yet.
 - ``topic_targets`` caches each topic's settings and leaders.
 - ``produce_path`` decides whether batches for other zones go through the bucket.
 - ``recompressor`` converts batches to their topic's ``compression.type``.

@@ -6,7 +6,7 @@ from typing import Any
 
 from raylog.model.routing import LeaderEndpoint
 from raylog.protocol.handshake import ClusterSecret
-from raylog.protocol.internal.connection import CORRELATION_ID_MASK, GREETING_ID
+from raylog.protocol.internal.connection import CORRELATION_ID_MASK, FAILURE_FRAME_BYTES, GREETING_ID, decode_failure
 from raylog.protocol.wire import decode_response, encode_request, response_correlation_id
 from raylog.storage.reads.read_plan import is_read_plan
 from tests.unit.leader.kit import NO_WAIT_S
@@ -75,8 +75,10 @@ class Client:
                 if correlation_id == GREETING_ID:
                     continue
                 api_key, version, answer = self._asked.pop(correlation_id & CORRELATION_ID_MASK)
-                entity: Any = decode_response(api_key, version, frame)[1]
-                answer.set_result(entity)
+                if len(frame) == FAILURE_FRAME_BYTES and (failure := decode_failure(frame)) is not None:
+                    answer.set_exception(failure)
+                else:
+                    answer.set_result(decode_response(api_key, version, frame)[1])
         except asyncio.IncompleteReadError, ConnectionError:
             for _, _, answer in self._asked.values():
                 answer.cancel()

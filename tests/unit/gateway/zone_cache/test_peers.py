@@ -85,7 +85,7 @@ async def test_the_zone_is_ranked_once_however_many_peers_have_joined(zone, monk
 @in_a_zone
 async def test_an_unknown_kind_is_refused_and_the_peer_stays_live(zone):
     first, _ = await zone.start(2)
-    with pytest.raises(RetryError, match="does not serve requests of kind 3"):
+    with pytest.raises(RetryError, match=f"does not serve requests of kind {Kind.FEED.value}"):
         await ask(first, Kind.FEED)
     assert first.live == {"node-1"}
 

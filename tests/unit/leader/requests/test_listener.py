@@ -13,6 +13,7 @@ from raylog.leader.handlers import served_apis
 from raylog.leader.requests.listener import Listener
 from raylog.model.ids import LeaderId, LogEpoch
 from raylog.model.routing import leader_socket
+from raylog.protocol.internal.connection import RequestFailedError
 from raylog.protocol.wire import encode_request
 
 
@@ -53,21 +54,19 @@ async def test_broken_frame_closes_its_connection_and_no_other(cluster: Any, kit
     assert not good.is_gone
 
 
-async def test_handler_that_fails_disconnects_a_gateway_that_knows_no_failure_frames(
+async def test_handler_that_fails_fails_only_its_request(
     cluster: Any, kit: Any, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    good = await cluster.lead(kit.assignment())
-    bad = await cluster.client()
+    client = await cluster.lead(kit.assignment())
 
     def fail(*_: object) -> None:
         raise ValueError("out of luck")
 
     monkeypatch.setattr(cluster.leaders[-1]._parts.read.fetcher, "serve", fail)
-    lost = bad.send(kit.fetch_request({0: 0}))
-    await bad.gone()
-    assert lost.cancelled()
+    with pytest.raises(RequestFailedError):
+        await client.ask(kit.fetch_request({0: 0}))
     assert "a request failed" in caplog.text
-    await good.ask(kit.produce_request({0: kit.batch(b"still here")}))
+    await client.ask(kit.produce_request({0: kit.batch(b"still here")}))
 
 
 async def test_broken_invariant_stops_the_leader(cluster: Any, kit: Any, monkeypatch: pytest.MonkeyPatch) -> None:
