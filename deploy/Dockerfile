@@ -43,6 +43,7 @@ ENV PATH=/opt/raylog/bin:$PATH \
     RAY_task_events_report_interval_ms=0 \
     RAY_enable_metrics_collection=0 \
     RAY_USAGE_STATS_ENABLED=0 \
+    RAY_DEFAULT_PYTHON_VERSION_MATCH_LEVEL=minor \
     RAY_health_check_period_ms=3000 \
     RAY_health_check_timeout_ms=10000 \
     RAY_health_check_failure_threshold=14 \
