@@ -11,6 +11,7 @@ import duckdb
 import duckdb_extension_avro
 import duckdb_extension_iceberg
 import pyarrow as pa
+import pyarrow.compute as pc
 import pytest
 
 from raylog.model.errors import RetryError
@@ -64,6 +65,11 @@ def duckdb_with_iceberg() -> duckdb.DuckDBPyConnection:
 def open_tables(catalog: Any, *, owner: Owner = OWNER, **settings: str) -> TopicTables:
     configs = {f"raylog.table.{name}": value for name, value in {"schema": "json", **settings}.items()}
     return TopicTables(catalog, ("shop",), "orders", owner, effective(configs))
+
+
+def catch_up(tables: TopicTables, log: pa.Table) -> None:
+    """Add the records of a partition's log from the table's own offset on."""
+    tables.add(log.filter(pc.field("offset") >= tables.offsets.get(0, 0)), {0: len(log)})
 
 
 def offsets_in(catalog: Any, name: str) -> list[tuple[int, int]]:

@@ -1,24 +1,28 @@
-"""A table that the code of an earlier release wrote continues with each record once, also through a rollback."""
+"""A table that an earlier release wrote continues with each record once.
+
+The archive ``released-tables`` has a catalog for each release that is named here. Its tables were written from this
+file's records, so those cannot change.
+"""
 
 import json
-import os
-import pickle
-import subprocess
-import sys
+from contextlib import contextmanager
 from dataclasses import dataclass
 from types import SimpleNamespace
+from uuid import UUID
 
 import pyarrow as pa
 import pytest
 from pyiceberg.schema import index_by_id
 
-from raylog.tables.catalog import open_catalog
+from raylog.model.settings.topic_config import effective
+from raylog.registry.http_client import HttpRegistry
 from raylog.tables.lacking_columns import lacking_columns
+from raylog.tables.topic_table import Owner
+from raylog.tables.topic_tables import TopicTables
+from raylog.values.schema_registry import SchemaRegistry
+from tests.frozen.archive import thaw
 from tests.harness.schema_registry import avro, record_type, schema_registry
-from tests.harness.tables import offsets_in, records
-from tests.released.sources import extract
-from tests.unit.tables import released_writer
-from tests.unit.tables.released_writer import catch_up, opened
+from tests.harness.tables import catch_up, offsets_in, records
 
 pytestmark = pytest.mark.long
 
@@ -85,31 +89,30 @@ CASES = {
 }
 
 
-@pytest.fixture(scope="module")
-def lake(tmp_path_factory, request):
-    sources, folder = tmp_path_factory.mktemp("released"), tmp_path_factory.mktemp("bucket")
-    extract(getattr(request, "param", "ecb4b499"), sources, "raylog", "actors", "controller", "gateway")
-    environment = os.environ | {"PYTHONPATH": str(sources), "RAYLOG_COMPILED": "0"}
-    with schema_registry() as registry, open_catalog(str(folder), {})[0] as catalog:
+@contextmanager
+def filled_registry():
+    with schema_registry() as registry:
         for number, schema in AVRO.items():
             registry.add(number, schema)
         for number, name in PROTOBUF.items():
             text = f'syntax = "proto3"; message Order {{ int32 {name} = 1; }}'
             registry.answers[f"/schemas/ids/{number}"] = {"schema": text, "schemaType": "PROTOBUF"}
         registry.add(20, STOCK, schemaType="JSON")
-        command = [sys.executable, released_writer.__file__, folder, registry.url]
-        with subprocess.Popen(
-            command, cwd=sources, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE
-        ) as writer:
+        yield registry
 
-            def released(topic, settings, log, crashes=False):
-                pickle.dump((topic, settings, log, crashes), writer.stdin)
-                writer.stdin.flush()
-                response = writer.stdout.readline()
-                assert response, "the released writer has exited"
-                return response.decode().strip()
 
-            yield SimpleNamespace(catalog=catalog, url=registry.url, released=released)
+@pytest.fixture
+def lake(tmp_path, monkeypatch, open_catalog, request):
+    thaw("released-tables", tmp_path, monkeypatch)
+    catalog, _ = open_catalog(str(tmp_path / getattr(request, "param", "ecb4b499")), {})
+    with filled_registry() as registry:
+        yield SimpleNamespace(catalog=catalog, url=registry.url)
+
+
+def opened(lake, topic, settings):
+    owner = Owner(cluster_id="here", topic_id=UUID(int=1), others=frozenset())
+    config = effective({f"raylog.table.{name}": value for name, value in settings.items()})
+    return TopicTables(lake.catalog, ("shop",), topic, owner, config, SchemaRegistry(HttpRegistry(lake.url)))
 
 
 def rows_of(lake, topic):
@@ -137,10 +140,13 @@ def cells(value, path=()):
 
 
 @pytest.mark.parametrize("topic", CASES)
-def test_a_released_table_continues_and_survives_a_rollback(lake, topic):
-    case, values = CASES[topic], []
+def test_a_released_table_continues(lake, topic):
+    """The release wrote the accepted values, and then the mixed ones. It crashed while it wrote those again, after its
+    commit to the table of rejected records."""
+    case = CASES[topic]
     settings = {"schema": case.schema, "partitioning": "month"}
     mixed = [*case.accepted, *(value for value, _ in case.formerly_rejected), INVALID]
+    values = [*case.accepted, *mixed, *mixed]
 
     def produce(more):
         values.extend(more)
@@ -152,7 +158,7 @@ def test_a_released_table_continues_and_survives_a_rollback(lake, topic):
         return [values[offset] for _, offset in rejected]
 
     def upgrade(request):
-        tables = opened(lake.catalog, lake.url, topic, {**settings, "retry": str(request)})
+        tables = opened(lake, topic, {**settings, "retry": str(request)})
         catch_up(tables, produce(mixed))
         assert tables.retry.run(lambda: True)
         assert rejected_values() == ([] if topic == "bytes" else [INVALID] * values.count(INVALID))
@@ -162,32 +168,20 @@ def test_a_released_table_continues_and_survives_a_rollback(lake, topic):
                 assert cells(first_rows[values.index(values[offset])]) <= cells(row), "queries find what they found"
             assert all(text in str(cells(row)) for value, text in case.formerly_rejected if value == values[offset])
 
-    assert not lake.released(topic, settings, produce(case.accepted))
-    assert not lake.released(topic, settings, produce(mixed))
-    assert rejected_values() == ([] if topic == "bytes" else mixed[len(case.accepted) :])
     columns, first_rows = columns_of(lake, topic), rows_of(lake, topic)
-    assert "crashed" in lake.released(topic, settings, produce(mixed), crashes=True)
+    assert [values[offset] for offset in sorted(first_rows)] == case.accepted + (
+        mixed if topic == "bytes" else case.accepted
+    )
     upgrade(1)
-    assert not lake.released(topic, settings, produce(mixed))
-    assert not [value for value in rejected_values() if value in case.accepted]
     upgrade(2)
-
-
-def test_the_released_writer_stops_at_an_upsert_table(lake):
-    settings, log = {"schema": "json", "mode": "upsert"}, records([{"n": 1}, {"n": 2}, {"n": 3}])
-    catch_up(opened(lake.catalog, lake.url, "latest", settings), log.slice(0, 1))
-    assert lake.released("latest", settings, log)
-    assert (offsets_in(lake.catalog, "latest"), offsets_in(lake.catalog, "latest_rejected")) == ([(0, 0)], [])
-    catch_up(opened(lake.catalog, lake.url, "latest", settings), log)
-    assert [row["n"] for row in rows_of(lake, "latest").values()] == [3]
 
 
 @pytest.mark.parametrize("lake", ["f05950d1"], indirect=True)
 def test_the_siblings_of_a_released_table_continue_and_are_reported(lake):
+    """The release wrote the first two records."""
     settings = {"schema": json.dumps({"properties": {"amount": {"type": "number"}}})}
     log = records([{"amount": amount} for amount in (5.5, "unknown", "later", True)])
-    assert not lake.released("payments", settings, log.slice(0, 2))
-    tables = opened(lake.catalog, lake.url, "payments", settings)
+    tables = opened(lake, "payments", settings)
     assert [text for _, text, _ in lacking_columns(tables.main)] == [
         "'amount' lacks values that are in 'amount_string'."
     ]
@@ -198,11 +192,10 @@ def test_the_siblings_of_a_released_table_continue_and_are_reported(lake):
 
 @pytest.mark.parametrize("lake", ["f05950d1"], indirect=True)
 def test_the_empty_arrays_that_a_released_mirror_lost_are_reported(lake):
+    """The release wrote the first two records, in a round each."""
     settings = {"schema": "json", "mode": "upsert", "transform": "debezium"}
     log = records([{"op": "u", "after": {"id": 1, "tags": tags}} for tags in (["red"], [], [])])
-    assert not lake.released("tags", settings, log.slice(0, 1))
-    assert not lake.released("tags", settings, log.slice(0, 2))
-    tables = opened(lake.catalog, lake.url, "tags", settings)
+    tables = opened(lake, "tags", settings)
     assert [text for _, text, _ in lacking_columns(tables.main)] == ["'tags' lacks values that are in '_other'."]
     catch_up(tables, log)
     assert [row["tags"] for row in rows_of(lake, "tags").values()] == [[]]
@@ -211,16 +204,17 @@ def test_the_empty_arrays_that_a_released_mirror_lost_are_reported(lake):
 
 @pytest.mark.parametrize("lake", ["f05950d1", "87bd816f"], indirect=True)
 @pytest.mark.parametrize("mode", ["append", "upsert"])
-def test_a_released_writer_fills_lower_case_columns(lake, mode):
+def test_lower_case_columns_continue_after_a_release_that_did_not_know_them(lake, mode):
+    """ced7c9f3 wrote the first record, and the earlier release the second."""
+
     def order(number, **more):
         return {"orderId": number, "orderid": -number, "shipTo": {"zipCode": number}, **more}
 
     topic, settings = f"lower_{mode}", {"schema": "json", "mode": mode}
     log = records([order(1), order(2, giftNote="a"), order(3, giftNote="b", isPaid=True)])
     log = log.set_column(3, "key", pa.array([b"1", b"2", b"3"]))
-    catch_up(opened(lake.catalog, lake.url, topic, {**settings, "column.names": "lower"}), log.slice(0, 1))
-    assert not lake.released(topic, settings, log.slice(0, 2))
-    catch_up(opened(lake.catalog, lake.url, topic, {**settings, "column.names": "lower"}), log)
+    assert sorted(rows_of(lake, topic)) == [0, 1]
+    catch_up(opened(lake, topic, {**settings, "column.names": "lower"}), log)
     names = "orderid", "orderid_2", "shipto", "giftNote", "ispaid"
     assert [[row[name] for name in names] for _, row in sorted(rows_of(lake, topic).items())] == [
         [1, -1, {"zipcode": 1}, None, None],

@@ -1,10 +1,6 @@
 """After a user's rollback, a table gets each record once, or stops with a remedy."""
 
 import json
-import os
-import pickle
-import subprocess
-import sys
 from contextlib import suppress
 from pathlib import Path
 from random import Random
@@ -17,11 +13,9 @@ pytest.importorskip("pyiceberg")
 from raylog.model.errors import InvalidError, RetryError
 from raylog.tables import rollbacks, topic_table
 from raylog.tables.topic_table import TopicTable
-from tests.harness.tables import FAR_AWAY_MS, offsets_in, open_tables, records
+from tests.frozen.archive import thaw
+from tests.harness.tables import FAR_AWAY_MS, catch_up, offsets_in, open_tables, records
 from tests.harness.upserts import SAME, UpsertTable
-from tests.released.sources import extract
-from tests.unit.tables import released_writer
-from tests.unit.tables.released_writer import catch_up
 from tests.unit.tables.test_retry import FIXABLE, GOOD, STRICT, killed_before, offsets, retried, write_strictly
 
 pytestmark = pytest.mark.long
@@ -218,37 +212,15 @@ def test_the_offsets_of_many_partitions_stay_out_of_the_metadata(catalog):
     assert offsets_in(catalog, "orders") == [(0, 0), (0, 1)]
 
 
-@pytest.fixture(scope="module")
-def sources(tmp_path_factory):
-    extract("f05950d1", folder := tmp_path_factory.mktemp("released"), "raylog", "actors", "controller", "gateway")
-    return folder
-
-
 @pytest.mark.parametrize("mode", ROWS)
-def test_the_last_release_and_this_version_take_turns(catalog, tmp_path, sources, mode):
-    command = [sys.executable, released_writer.__file__, tmp_path, "http://127.0.0.1:1"]
-    environment = os.environ | {"PYTHONPATH": str(sources), "RAYLOG_COMPILED": "0"}
-    with subprocess.Popen(command, cwd=sources, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as old:
-
-        def released(end):
-            pickle.dump(("orders", {"schema": "json", "mode": mode}, LOG[:end], False), old.stdin)
-            old.stdin.flush()
-            assert old.stdout.readline() == b"\n"
-            return load(catalog).current_snapshot().snapshot_id
-
-        def resumed(target):
-            make_current(catalog, target)
-            return open_tables(catalog, mode=mode).offsets[0]
-
-        first, _ = released(1), released(2)
-        assert resumed(first) == 1
-        second, _ = write(catalog, 2, mode=mode), released(4)
-        assert resumed(second) == 2
-        third, _ = released(4), write(catalog, 5, mode=mode)
-        assert resumed(third) == 4
-        fourth, _ = released(5), released(6)
-        make_current(catalog, fourth)
-        set_offsets(catalog, 5)
-        write(catalog, 6, mode=mode)
-        released(7)
+@pytest.mark.parametrize("offset", [1, 2, 4, 7])
+def test_a_rollback_of_a_table_that_two_releases_wrote_in_turns(open_catalog, tmp_path, monkeypatch, mode, offset):
+    """Each catalog continues the history of the one before, in which f05950d1 and ced7c9f3 took turns. The snapshot at
+    offset 2 and the one after offset 4 are ced7c9f3's. The last has a rollback whose offsets were set by hand."""
+    name = f"turns-{mode}-{offset}"
+    target = thaw("released-tables", tmp_path, monkeypatch)["targets"][name]
+    catalog, _ = open_catalog(str(tmp_path / name), {})
+    if target is not None:
+        make_current(catalog, target)
+    assert open_tables(catalog, mode=mode).offsets == {0: offset}
     check_complete(catalog, mode)
