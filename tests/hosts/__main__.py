@@ -7,7 +7,7 @@ follows; there, ``python -m tests.hosts.by_hand`` does faults.
 import sys
 
 from tests.harness.programs import NoProgramError, program
-from tests.hosts import enclosure, workloads
+from tests.hosts import enclosure, installations, workloads
 
 
 def main(arguments: list[str]) -> int:
@@ -29,6 +29,8 @@ def main(arguments: list[str]) -> int:
             runs_all = not names_tests and not any(argument.startswith("--turn") for argument in arguments)
             if runs_all or any("load_balancer" in argument for argument in arguments):
                 workloads.build()
+            if runs_all or any("upgrade" in argument for argument in arguments):
+                installations.download_wheels()
             return enclosure.run_inside([sys.executable, "-m", "pytest", *tests, *arguments])
 
 

@@ -10,8 +10,8 @@ from tests.hosts.enclosure import folder
 from tests.hosts.measured import Measured, table
 
 _MEASURED = pytest.StashKey[list[Measured]]()
-_TOO_SLOW_FOR_A_TURN = ("test_load_balancer.py", "test_gcs_guard.py", "test_any_zone.py")
-"""The first builds clients in other languages, and the others wait for Ray's timeouts and many restarts."""
+_TOO_SLOW_FOR_A_TURN = ("test_load_balancer.py", "test_gcs_guard.py", "test_any_zone.py", "test_upgrade.py")
+"""They build clients in other languages, wait for Ray's timeouts and many restarts, or install two releases."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

@@ -64,14 +64,14 @@ def copy_project(target: Path, sources: Path = PROJECT) -> None:
 
 def start(name: str, visible: Sequence[Path] = ()) -> None:
     """Start a host with its existing disk contents, and wait for its sshd. It can also read the folders ``visible``."""
-    folders = [*_folders(), *(f"{path}:{path}" for path in visible if not path.is_relative_to("/usr"))]
     disk = folder() / name
     disk.mkdir(exist_ok=True)
     namespaces = ("unshare", "--mount", "--uts", "--ipc", "--pid", "--fork", "--kill-child")
     network.plug(name)
+    boot = [str(_BOOT), name, str(disk), *_folders(visible)]
     with (folder() / f"{name}.log").open("ab") as log:
         subprocess.run(
-            ["setsid", "--fork", *network.inside(name), *namespaces, str(_BOOT), name, str(disk), *folders],
+            ["setsid", "--fork", *network.inside(name), *namespaces, *boot],
             stdin=subprocess.DEVNULL,
             stdout=log,
             stderr=log,
@@ -168,9 +168,11 @@ def _network_of(process: psutil.Process) -> int:
         return 0
 
 
-def _folders() -> Sequence[str]:
-    """Return the folders of this machine that a host can see: the project, its virtual environment and Python."""
-    project, venv, python = folder() / "project", Path(sys.prefix), Path(sys.base_prefix)
-    if venv.is_relative_to(PROJECT):  # its mount point
-        (project / venv.relative_to(PROJECT)).mkdir(parents=True, exist_ok=True)
-    return [f"{project}:{PROJECT}", f"{venv}:{venv}"] + [f"{python}:{python}"] * (not python.is_relative_to("/usr"))
+def _folders(others: Sequence[Path]) -> Sequence[str]:
+    """Return the folders that a host can see: the project, its virtual environment, Python and the others."""
+    project = folder() / "project"
+    paths = [path for path in (Path(sys.base_prefix), *others) if not path.is_relative_to("/usr")] + [Path(sys.prefix)]
+    for path in paths:
+        if path.is_relative_to(PROJECT):  # its mount point
+            (project / path.relative_to(PROJECT)).mkdir(parents=True, exist_ok=True)
+    return [f"{project}:{PROJECT}", *(f"{path}:{path}" for path in paths)]
