@@ -93,7 +93,7 @@ END
 require_stopped_head() {
     pgrep -f "^$HOME/venv/.*/gcs_server" >/dev/null || return 0
     echo "Cannot install Raylog $(release_in .) while this cluster runs another release: to upgrade, run" \
-        "\"ray exec CLUSTER_FILE 'raylog stop && ray stop'\" and then ray up again." >&2
+        "\"ray exec CLUSTER_FILE 'raylog stop; ray stop'\" and then ray up again." >&2
     rm -rf ~/raylog-build
     exit 1
 }

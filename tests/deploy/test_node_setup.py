@@ -133,7 +133,7 @@ def test_another_release_is_installed_only_after_a_stop(checkout, tmp_path, capf
     before = _files_of(head)
     with _running_gcs(head), pytest.raises(subprocess.CalledProcessError):
         head.set_up_as_head(checkout)
-    assert "'raylog stop && ray stop'" in capfd.readouterr().err
+    assert "'raylog stop; ray stop'" in capfd.readouterr().err
     assert _files_of(head) == before and (head.home / "ray-gcs").exists()
 
     head.set_up_as_head(checkout)

@@ -81,12 +81,12 @@ def test_ray_up_upgrades_only_a_stopped_cluster(old: _OldCluster) -> None:
         raylets = host.find(network.NODES, "raylet")
         with pytest.raises(subprocess.CalledProcessError):
             ray_up.run("up", old.file())
-        assert "'raylog stop && ray stop'" in (folder() / "ray-up.log").read_text()
+        assert "'raylog stop; ray stop'" in (folder() / "ray-up.log").read_text()
         load.advance()
         assert host.find(network.NODES, "raylet") == raylets and not any(map(_runs_this_release, network.NODES))
 
         with load.marked("upgrade"):
-            ray_up.run("exec", old.file(), "raylog stop && ray stop")
+            ray_up.run("exec", old.file(), "raylog stop; ray stop")
             ray_up.run("up", old.file())
             _wait_for_this_release(network.NODES)
 
