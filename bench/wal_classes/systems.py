@@ -116,7 +116,8 @@ class _Raylog:
         health.wait_for_standby()
 
     def controller_node(self) -> str:
-        if not self._is_standby_ready():
+        standby = health.standby()
+        if standby.get("state") != "ready" or standby["guests"]:
             raise ServerError("The standby controller is not ready, and may be the active one: use an idle machine.")
         [node] = (name for name in network.NODES if _count(name, "ray::ControllerActor"))
         return node
