@@ -70,9 +70,9 @@ class GatewayReports:
         self._crossings = _Latest[Sequence[Mapping[str, object]]](clock, report_s)
 
     async def report_gateway(
-        self, node_id: str, index: int, cpu: float, load: GatewayLoad | None = None
+        self, node_id: str, index: int, cpu: float, load: GatewayLoad
     ) -> tuple[float, float] | None:
-        self._loads.put(node_id, index, (cpu, load or GatewayLoad(demand=cpu)))
+        self._loads.put(node_id, index, (cpu, load))
         if (now_s := self._clock.monotonic()) - self._means_at_s >= _MEANS_S:
             self._means, self._means_at_s = self._mean_busy(), now_s
         return self._means.get(node_id)
@@ -103,5 +103,5 @@ class GatewayReports:
         return {node: [cpu for cpu, _ in own] for node, own in self._loads.by_node().items()}
 
     def loads(self) -> Mapping[str, list[GatewayLoad]]:
-        """Return each gateway's load, by node. If a gateway reports only its CPU usage, that counts as its demand."""
+        """Return each gateway's load, by node."""
         return {node: [load for _, load in own] for node, own in self._loads.by_node().items()}

@@ -182,7 +182,6 @@ class Gateway:
             index=place.index,
             zone=place.rack,
             zones=self._zones,
-            object_wals=object_wals,
             memory=FrameMemory(limits.gateway.shared_bytes_max),
             relay=self._relay,
             pace=pace,

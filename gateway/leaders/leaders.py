@@ -6,7 +6,7 @@ authenticate as members of the same cluster.
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Collection, Coroutine, Iterator
+from collections.abc import Callable, Coroutine, Iterator
 from functools import partial
 from typing import Any
 
@@ -90,7 +90,6 @@ class Leaders:
         index: int = 0,
         zone: str | None = None,
         zones: ZoneTraffic | None = None,
-        object_wals: Collection[str] = (),
         memory: FrameMemory | None = None,
         relay: Relay | None = None,
         pace: Pace | None = None,
@@ -99,7 +98,6 @@ class Leaders:
 
         - ``node`` and ``zone``: where this process runs. ``index`` is a gateway's number on its node.
         - ``zones``: counts traffic by zone, if given.
-        - ``object_wals``: the WAL classes that use the bucket as their WAL. The name '' is the default class.
         - ``memory``: the shared memory that holds client requests.
         - ``pace``: decides the length of the process's rounds. Without it, nothing waits for a round.
         """
@@ -120,9 +118,7 @@ class Leaders:
             memory=memory,
             relay=relay,
         )
-        self.router = Router(
-            self.routes, self.channels, zone=zone, object_wals=object_wals, straggler_s_max=limits.straggler_s_max
-        )
+        self.router = Router(self.routes, self.channels, zone=zone, straggler_s_max=limits.straggler_s_max)
         self.crossings = Crossings(limits.crossings_max, relay)
         """Which clients and topics cause traffic between zones."""
         self.relay_probe = None if relay is None else RelayProbe(relay)

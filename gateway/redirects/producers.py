@@ -114,9 +114,6 @@ class ProducerTracker:
         partition = self._find(name, number)
         return None if partition is None else partition.key
 
-    def strays(self, since_s: float) -> list[TopicAndIndex]:
-        return [name for name, partition in self._strays.items() if partition.written_s >= since_s]
-
     def note_drained(self, name: str, number: int) -> None:
         """Hold the partition's next batch, because the client may return before this gateway learns why.
 
@@ -167,7 +164,7 @@ class ProducerTracker:
         """Forget the partitions without a batch since the given time, and return how many were checked."""
         checked, topics = self._size, self._topics
         self._topics, self._size = {}, 0
-        self._strays = {name: self._strays[name] for name in self.strays(since_s)}
+        self._strays = {name: one for name, one in self._strays.items() if one.written_s >= since_s}
         for name, partitions in topics.items():
             if kept := {number: one for number, one in partitions.items() if one.written_s >= since_s}:
                 self._topics[name] = kept

@@ -50,7 +50,7 @@ from raylog.protocol.batches.batch import (
 from raylog.protocol.batches.gaps import empty_batches, with_bridges
 from raylog.protocol.batches.markers import EndMarker, encode_marker
 from raylog.storage.data_object import IndexRow, ProducerRow
-from raylog.storage.reference import MAY_BE_STAMPED, Reference
+from raylog.storage.reference import Reference
 from raylog.storage.slot_events import Clean, SealPart, SwapRow, TransactionsChanged, Unseal
 
 
@@ -186,8 +186,7 @@ class Partition(PartitionView):
         if isinstance(known, ProducerBatch):
             stamp = known.timestamp_ms if config.log_append_time else NO_TIMESTAMP_MS
             return Duplicate(known.base_offset, known.last_offset, stamp)
-        needed_flags = checks_of(config) | (MAY_BE_STAMPED if config.log_append_time else 0)
-        if needed_flags & ~reference.flags:
+        if checks_of(config) & ~reference.flags:
             return Rejected(ErrorCode.not_leader_or_follower, "The gateway does not know the topic's new settings yet.")
         rejected = check_header(header, config, now_ms)
         if rejected is not None:

@@ -17,7 +17,7 @@ from raylog.protocol.kafka.records import (
     TopicKey,
     TopicProduceResponse,
 )
-from raylog.protocol.values import NO_THROTTLE, i32, i64, timestamp, to_timestamp_ms, topic_name
+from raylog.protocol.values import NO_THROTTLE, i32, i64, timestamp, topic_name
 from raylog.protocol.varints import uvarint
 
 NO_ERROR: Final[ErrorCode] = ErrorCode.none
@@ -49,13 +49,6 @@ class BatchResult:
 def failure(code: ErrorCode, message: str | None = None) -> BatchResult:
     result = BatchResult(-1, -1, -1)
     result.error_code, result.message = code, message
-    return result
-
-
-def result_of(part: PartitionProduceResponse) -> BatchResult:
-    result = BatchResult(part.base_offset, to_timestamp_ms(part.log_append_time), part.log_start_offset)
-    result.error_code, result.message = part.error_code, part.error_message
-    result.faults = tuple([(int(one.batch_index), one.batch_index_error_message or "") for one in part.record_errors])
     return result
 
 

@@ -8,7 +8,7 @@ from kio.schema.errors import ErrorCode
 
 from raylog.protocol.batches.batch import headers
 from raylog.protocol.batches.records import decode_records
-from raylog.protocol.internal.versions import SHARE_ACKNOWLEDGE, Api
+from raylog.protocol.internal.versions import Api
 from raylog.protocol.messages import request_types
 from raylog.protocol.values import ms
 from tests.harness.group_connection import ON_ITS_WAY, Connection
@@ -16,6 +16,8 @@ from tests.harness.group_connection import ON_ITS_WAY, Connection
 ACCEPT, RELEASE, REJECT, RENEW = 1, 2, 3, 4
 Record = tuple[int, int, int, bytes]
 """A delivered record: (partition, offset, delivery count, value)."""
+
+SHARE_ACKNOWLEDGE = 79
 
 
 class ShareMember:

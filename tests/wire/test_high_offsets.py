@@ -96,7 +96,7 @@ def test_a_row_with_both_a_long_gap_and_records_is_readable_and_no_longer_flushe
     source, make_cluster, monkeypatch, is_by_old_release
 ):
     if is_by_old_release:
-        monkeypatch.setattr("raylog.leader.flush.slot_draft.SHORT_DELTA_MAX", 2**63)
+        monkeypatch.setattr("raylog.leader.flush.slot_draft.RUN_OFFSETS_MAX", 2**63)
     start_at(source, TOPIC, 2**40)
     written = write(source)
     copy, _ = copy_of(source, "link", make_cluster, 2**40 + len(written))

@@ -6,8 +6,7 @@ It is Kafka's ShareFetch version 1, with these conventions:
   gateway has read, and is followed by ``_HAVE_RECORDS`` for each subrange that holds records. ``_BEGIN`` gives the
   start offset to use if the group has no state for the partition yet, and as its last offset the end of the log.
 - Session epoch -1 closes the member's session. Other epochs are ignored, because gateways manage the sessions.
-- ``max_records`` limits the acquired records of all partitions together, and 0 means no limit. Coordinators ignore it
-  before ``SHARE_LIMIT_SINCE``.
+- ``max_records`` limits the acquired records of all partitions together, and 0 means no limit.
 - A ``batch_size`` of 1 marks the retry of a request that got no response.
 - A ``max_wait`` above 0 means that the member is waiting for records to become available. Each partition then has one
   ``_KNOWN`` batch, with the offset from which the member is reading.

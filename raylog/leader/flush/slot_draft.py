@@ -22,7 +22,6 @@ from raylog.partition.producer_state import WINDOW_BATCHES
 from raylog.partition.transactions import SlotTransactions
 from raylog.protocol.batches.batch import CONTROL
 from raylog.storage.append_times import mark
-from raylog.storage.reads.read_plan import SHORT_DELTA_MAX
 from raylog.storage.slot_events import SlotEvent
 
 _SMALL_BYTES: Final = 4096
@@ -30,6 +29,8 @@ _SMALL_BYTES: Final = 4096
 
 _CHUNK_BYTES: Final = 16 * 1024
 """Small buffers are joined once they reach this size, so that little is left to copy when the slot is cut."""
+
+RUN_OFFSETS_MAX = 0xFFFF_FFFF
 
 
 class Content:
@@ -147,8 +148,8 @@ class PartitionRuns:
             or run.leader_epoch != batch.leader_epoch
             or run.upload != upload
             or (upload and not run.continues_with(batch))
-            # Records start a new run after a long gap, so that their read plans have the short layout.
-            or (batch.last_offset - run.first_offset > SHORT_DELTA_MAX and batch.record_count)
+            # Records start a new run after a long gap.
+            or (batch.last_offset - run.first_offset > RUN_OFFSETS_MAX and batch.record_count)
         ):
             position = batch.position if upload else self.size_bytes
             run = Run(batch.base_offset, batch.leader_epoch, position, upload, needs_stamp=batch.needs_stamp)

@@ -2,7 +2,7 @@
 
 A round visits the partitions that have changed or reached a deadline, holds the rows of those that are due, and runs
 one job at a time. Partitions that are small enough to be cleaned in this process share a job and its segment. Only jobs
-for a single partition go to another process, which may run an earlier Raylog version.
+for a single partition go to another process.
 """
 
 import asyncio

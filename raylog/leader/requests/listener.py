@@ -46,7 +46,7 @@ from raylog.protocol.internal.writes import ResultTable, Row, decode_batches, is
 from raylog.protocol.produce_results import BatchResult, failure
 from raylog.protocol.relay.connection import RelayingProtocol
 from raylog.protocol.relay.messages import is_relay_frame
-from raylog.protocol.topic_produce import PRODUCE, ProduceRecogniser, ProduceShapes
+from raylog.protocol.topic_produce import PRODUCE
 from raylog.protocol.transport.frame_compression import is_compressed
 from raylog.protocol.transport.frame_memory import SharedFrames, is_offer, is_shared_memory_frame
 from raylog.protocol.transport.node_listener import NodeListener, OtherNodes
@@ -71,7 +71,6 @@ class LeaderConnection(RelayingProtocol):
         self._leader = listener.leader
         self._apis = listener.apis
         self._metrics = listener.environment.metrics
-        self._recogniser = ProduceRecogniser(listener.produce_shapes)
         self._tasks: set[asyncio.Task[None]] = set()
         limits = listener.environment.limits
         self._request_bytes_max = limits.leader.frame_bytes_max
@@ -128,10 +127,6 @@ class LeaderConnection(RelayingProtocol):
         if is_batch_table(frame):
             self._batches_received(frame)
             return
-        usual = self._recogniser.recognise(frame)
-        if usual is not None:
-            self._serve(self._apis[PRODUCE], usual.head, usual, len(frame))
-            return
         if self._shared is not None and is_shared_memory_frame(frame):
             self._read_shared(self._shared, frame)
             return
@@ -161,7 +156,6 @@ class LeaderConnection(RelayingProtocol):
         if head.correlation_id & OFFER_BIT:
             self.accept_compressed()
             self.start_compressing()
-        self._recogniser.learn(frame, head, request)
         self._serve(api, head, request, len(frame))
 
     def _batches_received(self, frame: bytes | memoryview) -> None:
@@ -386,7 +380,6 @@ class Listener:
         self.batches = batches
         self.connections: dict[LeaderConnection, None] = {}
         """The open connections. The dict serves as an ordered set, so that they close in a deterministic order."""
-        self.produce_shapes = ProduceShapes()
         self.turn_queue = TurnQueue(environment.clock, SHARED_TURN_S)
         self.is_closed = False
         self.is_stopped = False

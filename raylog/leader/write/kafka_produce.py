@@ -3,31 +3,22 @@ dead letters."""
 
 from raylog.leader.requests.batch_call import BatchCall, Serve
 from raylog.leader.requests.call import Call
-from raylog.model.runtime.buffers import Buffer
 from raylog.partition.produce_order import NO_CHAIN
 from raylog.protocol.internal.writes import Row
-from raylog.protocol.kafka.records import ProduceRequest, TopicKey, topic_key
+from raylog.protocol.kafka.records import ProduceRequest, topic_key
 from raylog.protocol.produce_results import BatchResult, ProducedBatch, produce_response
-from raylog.protocol.topic_produce import TopicProduce
 from raylog.protocol.values import to_ms
 from raylog.protocol.wire import with_correlation_id
 
 
 def serve_request(call: Call, serve: Serve) -> None:
-    request: ProduceRequest | TopicProduce = call.request
-    parts: list[tuple[TopicKey, int, Buffer]]
-    name: str | None = None
-    if isinstance(request, TopicProduce):
-        parts = [(request.shape.topic, part.index, part.records) for part in request.parts]
-        timeout_ms, is_wanted = round(request.shape.timeout_s * 1000), True
-    else:
-        parts = [
-            (topic_key(topic.name, topic.topic_id), data.index, data.records or b"")
-            for topic in request.topic_data
-            for data in topic.partition_data
-        ]
-        timeout_ms, is_wanted, name = to_ms(request.timeout), request.acks != 0, request.transactional_id
-    response = _Response(call, [ProducedBatch(key, index) for key, index, _ in parts], is_wanted)
+    request: ProduceRequest = call.request
+    parts = [
+        (topic_key(topic.name, topic.topic_id), data.index, data.records or b"")
+        for topic in request.topic_data
+        for data in topic.partition_data
+    ]
+    response = _Response(call, [ProducedBatch(key, index) for key, index, _ in parts], request.acks != 0)
     response.send_if_complete()
     for number, (key, index, records) in enumerate(parts):
         row = Row(
@@ -36,8 +27,8 @@ def serve_request(call: Call, serve: Serve) -> None:
             records,
             chain=NO_CHAIN,
             version=call.head.api_version,
-            timeout_ms=timeout_ms,
-            transactional_id=name,
+            timeout_ms=to_ms(request.timeout),
+            transactional_id=request.transactional_id,
             starts_request=not number,
         )
         serve(BatchCall(call.connection, row, call.number, number, response.add))

@@ -3,25 +3,14 @@ bucket.
 
 The plan travels in the ``records`` field of an internal Fetch response, in big-endian encoding:
 
-    [magic 4][version u8][ranges u16], then for each range:
-    [key length u16][key][position u64][size u32][first offset i64][last offset delta u32]
+    [magic 4][ranges u16], then for each range:
+    [key length u16][key][position u64][size u32][first offset i64][last offset i64][leader epoch i32][append time i64]
 
 A key length of 0 repeats the previous range's key. Ranges hold whole batches of one partition, are in offset order, and
 do not overlap.
 
-That is version 1. A plan has the lowest version that suffices, which is the shortest. Later versions support
-*uploads*, the objects that gateways write before a leader has assigned offsets to their batches. The gateway that reads
-an upload must complete the batches' headers:
-
-- Version 2 is used if any range is in an upload. It appends ``[leader epoch i32]`` to every range. The gateway writes
-  this epoch and the range's offsets into the batches. An epoch of -1 means that the stored batches already contain
-  their offsets and leader epoch, and are served unchanged.
-- Version 3 is used if a range in an upload belongs to a topic with LogAppendTime. It also appends ``[append time i64]``
-  to every range. The gateway writes this timestamp into the batches. A time of -1 means that the batches keep their
-  stored timestamps.
-
-Version 4 is version 3 with a last offset delta of 64 bits. It is used only if a range needs that, because it spans a
-long gap in the offsets.
+The last two fields are for *uploads*, the objects that gateways write before a leader has assigned offsets to their
+batches. The gateway that reads an upload completes the batches' headers (``ObjectRange.placed``).
 """
 
 import struct
@@ -32,21 +21,12 @@ from raylog.model.errors import CorruptError
 from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.batches.batch import MAGIC, MAGIC_POSITION, assigned
 
-VERSION: Final = 4
-_VERSION_WITH_SHORT_DELTAS: Final = 3
-_VERSION_WITHOUT_STAMPS: Final = 2
-_VERSION_WITHOUT_UPLOADS: Final = 1
 RANGES_MAX: Final = 0xFFFF
-SHORT_DELTA_MAX: Final = 0xFFFF_FFFF
-"""The highest last offset delta of the versions before 4."""
 
 _MAGIC: Final = b"RLRP"
-_HEAD: Final = struct.Struct(">4sBH")
+_HEAD: Final = struct.Struct(">4sH")
 _KEY_LENGTH: Final = struct.Struct(">H")
-_RANGE: Final = struct.Struct(">QIqI")
-_LONG_RANGE: Final = struct.Struct(">QIqQ")
-_EPOCH: Final = struct.Struct(">i")
-_APPEND_TIME: Final = struct.Struct(">q")
+_RANGE: Final = struct.Struct(">QIqqiq")
 
 
 class ObjectRange(NamedTuple):
@@ -119,29 +99,13 @@ class ReadPlan:
 
 def encode_read_plan(ranges: Sequence[ObjectRange]) -> bytes:
     assert len(ranges) <= RANGES_MAX, f"{len(ranges)} ranges in one read plan"
-    version = _oldest_version_for(ranges)
-    layout = _LONG_RANGE if version == VERSION else _RANGE
-    parts = [_HEAD.pack(_MAGIC, version, len(ranges))]
+    parts = [_HEAD.pack(_MAGIC, len(ranges))]
     key = ""
     for found in ranges:
         name = b"" if found.key == key else found.key.encode()
         key = found.key
-        parts += (
-            _KEY_LENGTH.pack(len(name)),
-            name,
-            layout.pack(found.position, found.size_bytes, found.first_offset, found.last_offset - found.first_offset),
-            _EPOCH.pack(found.missing_epoch) if version >= _VERSION_WITHOUT_STAMPS else b"",
-            _APPEND_TIME.pack(found.append_time_ms) if version >= _VERSION_WITH_SHORT_DELTAS else b"",
-        )
+        parts += _KEY_LENGTH.pack(len(name)), name, _RANGE.pack(*found[1:])
     return b"".join(parts)
-
-
-def _oldest_version_for(ranges: Sequence[ObjectRange]) -> int:
-    if any(found.last_offset - found.first_offset > SHORT_DELTA_MAX for found in ranges):
-        return VERSION
-    if all(found.missing_epoch < 0 for found in ranges):
-        return _VERSION_WITHOUT_UPLOADS
-    return _VERSION_WITH_SHORT_DELTAS if any(found.append_time_ms >= 0 for found in ranges) else _VERSION_WITHOUT_STAMPS
 
 
 def is_read_plan(data: Buffer | None) -> bool:
@@ -164,12 +128,10 @@ def decode_read_plan(data: Buffer) -> tuple[ObjectRange, ...]:
 
 
 def _decoded(view: memoryview) -> tuple[ObjectRange, ...]:
-    magic, version, count = _HEAD.unpack_from(view)
+    magic, count = _HEAD.unpack_from(view)
     if magic != _MAGIC:
         raise CorruptError(f"A read plan has the wrong magic number {magic!r}.")
-    if not _VERSION_WITHOUT_UPLOADS <= version <= VERSION:
-        raise CorruptError(f"A read plan has the unknown version {version}.")
-    at, layout = _HEAD.size, _LONG_RANGE if version == VERSION else _RANGE
+    at = _HEAD.size
     ranges: list[ObjectRange] = []
     key = ""
     end_offset = 0
@@ -179,21 +141,12 @@ def _decoded(view: memoryview) -> tuple[ObjectRange, ...]:
         if key_length:
             key = str(view[at : at + key_length], "utf-8")
             at += key_length
-        position, size_bytes, first_offset, delta = layout.unpack_from(view, at)
-        at += layout.size
-        missing_epoch = append_time_ms = -1
-        if version >= _VERSION_WITHOUT_STAMPS:
-            (missing_epoch,) = _EPOCH.unpack_from(view, at)
-            at += _EPOCH.size
-        if version >= _VERSION_WITH_SHORT_DELTAS:
-            (append_time_ms,) = _APPEND_TIME.unpack_from(view, at)
-            at += _APPEND_TIME.size
-        if not key or size_bytes == 0 or first_offset < end_offset:
-            raise CorruptError(f"A read plan has an impossible range: {key!r} {size_bytes} bytes from {first_offset}.")
-        end_offset = first_offset + delta + 1
-        ranges.append(
-            ObjectRange(key, position, size_bytes, first_offset, end_offset - 1, missing_epoch, append_time_ms)
-        )
+        found = ObjectRange(key, *_RANGE.unpack_from(view, at))
+        at += _RANGE.size
+        if not key or found.size_bytes == 0 or not end_offset <= found.first_offset <= found.last_offset:
+            raise CorruptError(f"A read plan has an impossible range: {found}.")
+        end_offset = found.last_offset + 1
+        ranges.append(found)
     if at != len(view):
         raise CorruptError(f"A read plan of {count} ranges has {len(view) - at} bytes too many.")
     return tuple(ranges)

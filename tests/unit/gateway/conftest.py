@@ -44,6 +44,7 @@ from tests.harness.clocks import MachineClock, ManualClock
 from tests.unit.gateway.fetch.old_log import old  # noqa: F401  (a fixture)
 
 NODE = "node-a"
+WALS = {"default": "object:", "cheap": "object:"}
 OBJECT_POLICY = FlushPolicy(interval_ms=5, max_bytes=1 << 20, immediate=True)
 
 
@@ -51,7 +52,7 @@ OBJECT_POLICY = FlushPolicy(interval_ms=5, max_bytes=1 << 20, immediate=True)
 class Controller:
     """The part of the controller's port that gateways use, with a routing table that tests replace."""
 
-    table: RoutingTable = EMPTY_ROUTING_TABLE
+    table: RoutingTable = field(default_factory=lambda: replace(EMPTY_ROUTING_TABLE, wals=WALS))
     is_away: bool = False
     changed: asyncio.Event = field(default_factory=asyncio.Event)
     woken: list[LeaderId] = field(default_factory=list)
@@ -335,6 +336,7 @@ class World:
                 PartitionRoute(leader_id=LeaderId(leader), epoch_base=0, adopted=True) for leader in leaders
             ),
             configs={key.replace("_", "."): value for key, value in configs.items()},
+            wal=configs.get("raylog_wal", "default"),
         )
         self.controller.publish(topics={**self.controller.table.topics, name: route})
         await self.settled()

@@ -45,15 +45,15 @@ def test_anything_else_is_refused_in_one_way(data: bytes) -> None:
     with contextlib.suppress(CorruptError):
         decode_read_plan(data)
     with contextlib.suppress(CorruptError):
-        decode_read_plan(b"RLRP\x01" + data)
+        decode_read_plan(b"RLRP\0\1" + data)
     with contextlib.suppress(CorruptError):
-        decode_read_plan(b"RLRP\x02" + data)
+        decode_read_plan(b"RLRP\0\2" + data)
 
 
 def test_a_key_is_named_once_for_consecutive_ranges() -> None:
     one = encode_read_plan([ObjectRange("k" * 100, 0, 10, 0, 9)])
     two = encode_read_plan([ObjectRange("k" * 100, 0, 10, 0, 9), ObjectRange("k" * 100, 10, 10, 10, 19)])
-    assert len(two) - len(one) == 26
+    assert len(two) - len(one) == 42
 
 
 @pytest.mark.parametrize(
@@ -69,11 +69,6 @@ def test_a_key_is_named_once_for_consecutive_ranges() -> None:
 def test_impossible_ranges_are_refused(ranges: list[ObjectRange]) -> None:
     with pytest.raises(CorruptError, match="impossible range"):
         decode_read_plan(encode_read_plan(ranges))
-
-
-def test_an_unknown_version_is_refused() -> None:
-    with pytest.raises(CorruptError, match="unknown version 5"):
-        decode_read_plan(b"RLRP\x05\x00\x00")
 
 
 def test_a_plan_leads_on_from_where_its_reader_is() -> None:
@@ -97,11 +92,11 @@ def test_ranges_that_follow_each_other_in_an_object_are_one() -> None:
     assert ObjectRange("o", 100, 50, 0, 4, 3).joined(ObjectRange("o", 150, 70, 7, 9)) is None
 
 
-@pytest.mark.parametrize(("delta", "version"), [(2**32 - 1, 1), (2**32, 4), (2**62, 4)])
-def test_only_a_range_over_a_long_gap_needs_the_long_layout(delta: int, version: int) -> None:
+@pytest.mark.parametrize("delta", [2**32 - 1, 2**32, 2**62])
+def test_a_range_may_span_a_long_gap(delta: int) -> None:
     ranges = (ObjectRange("segments/1", 64, 200, 7, 7 + delta),)
     encoded = encode_read_plan(ranges)
-    assert is_read_plan(encoded) and (encoded[4], decode_read_plan(encoded)) == (version, ranges)
+    assert is_read_plan(encoded) and decode_read_plan(encoded) == ranges
 
 
 def test_a_batch_whose_offset_spells_the_magic_number_is_no_plan() -> None:

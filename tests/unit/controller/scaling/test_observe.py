@@ -77,7 +77,7 @@ class World:
         self.leader_loads.report(LeaderId(leader_id), LogEpoch(1), report)
 
     def report_gateway(self, node, index, cpu):
-        asyncio.run(self.gateways.report_gateway(node, index, cpu))
+        asyncio.run(self.gateways.report_gateway(node, index, cpu, GatewayLoad(demand=cpu)))
 
     def observe(self, now_s=None):
         return self.observer.observe(

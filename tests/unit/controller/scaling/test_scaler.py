@@ -13,7 +13,7 @@ from raylog.model.errors import RetryError
 from raylog.model.ids import LeaderId, LogEpoch
 from raylog.model.limits import Limits
 from raylog.model.limits.controller import BalanceLimits, ScalingLimits
-from raylog.model.load import LoadReport, PartitionLoad
+from raylog.model.load import GatewayLoad, LoadReport, PartitionLoad
 from raylog.model.routing import LeaderEndpoint
 from tests.unit.controller.conftest import full_list
 
@@ -90,7 +90,9 @@ class Leaders:
                 await self._turn(LeaderId(leader_id))
 
     async def _turn(self, leader_id: LeaderId) -> None:
-        await self.controller.report_gateway(self.nodes[leader_id], 0, self.gateways_cpu)
+        await self.controller.report_gateway(
+            self.nodes[leader_id], 0, self.gateways_cpu, GatewayLoad(demand=self.gateways_cpu)
+        )
         known = self.assigned[leader_id]
         parts = tuple(PartitionLoad(a.partition, self.load, 0.0, 0.0) for a in known.partitions if a.topic_name == "t")
         call = self.controller.watch_assignment_changes(leader_id, EPOCH, known.version, LoadReport(partitions=parts))

@@ -3,11 +3,7 @@
 from raylog.gateway import handlers as gateway_handlers
 from raylog.leader import handlers as leader_handlers
 from raylog.protocol.fetch_codec import FETCH_KEY
-from raylog.protocol.internal.versions import FETCH_BY_NAME, INTERNAL_VERSIONS, OWN_VERSIONS_MAX
-from raylog.protocol.kafka.records import ProduceRequest
-from raylog.protocol.schemas import load_response_schema
-from raylog.protocol.topic_produce import PRODUCE
-from raylog.protocol.values import ms
+from raylog.protocol.internal.versions import FETCH_BY_ID, FETCH_BY_NAME, INTERNAL_VERSIONS
 
 LEADER_APIS = leader_handlers.served_apis()
 GATEWAY_APIS = gateway_handlers.served_apis()
@@ -20,16 +16,7 @@ def versions_of(apis):
 
 
 def test_leaders_serve_all_that_is_sent():
-    assert OWN_VERSIONS_MAX.keys() == LEADER_APIS.keys()
+    assert LEADER_APIS.keys() == {FETCH_KEY, *INTERNAL_VERSIONS, *FORWARDED}
+    fixed = {(FETCH_KEY, FETCH_BY_NAME), (FETCH_KEY, FETCH_BY_ID), *INTERNAL_VERSIONS.items()}
     forwarded = versions_of(GATEWAY_APIS[key] for key in FORWARDED)
-    assert not {(FETCH_KEY, FETCH_BY_NAME), *OWN_VERSIONS_MAX.items(), *forwarded} - versions_of(LEADER_APIS.values())
-
-
-async def test_an_own_request_does_not_follow_its_class_to_a_newer_version(world, monkeypatch):
-    monkeypatch.setitem(OWN_VERSIONS_MAX, PRODUCE, 9)
-    response = load_response_schema(PRODUCE, 9)(responses=())
-    leader = await world.leader(1, lambda *_: response)
-    await world.settled()
-    request = ProduceRequest(transactional_id=None, acks=-1, timeout=ms(1000), topic_data=())
-    await world.gateway._server.services.leaders.router.send(1, request)
-    assert [head.api_version for head in leader.heads] == [9]
+    assert not (fixed | forwarded) - versions_of(LEADER_APIS.values())

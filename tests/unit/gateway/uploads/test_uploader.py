@@ -18,7 +18,6 @@ from raylog.storage.keys import UPLOADS_PREFIX, upload_key
 from raylog.storage.pacing.flush_pace import Trigger, UploadPace
 from raylog.storage.reference import (
     KEYS_CHECKED,
-    MAY_BE_STAMPED,
     OLDEST_CHECKED,
     URGENT,
     decode_reference,
@@ -179,9 +178,9 @@ async def test_topics_with_uploads_disabled_or_unsupported_go_directly_to_their_
 @pytest.mark.parametrize(
     ("configs", "flags"),
     [
-        ({"cleanup_policy": "compact"}, MAY_BE_STAMPED | KEYS_CHECKED),
-        ({"message_timestamp_type": "LogAppendTime"}, MAY_BE_STAMPED),
-        ({"message_timestamp_before_max_ms": str(2**50)}, MAY_BE_STAMPED | OLDEST_CHECKED),
+        ({"cleanup_policy": "compact"}, KEYS_CHECKED),
+        ({"message_timestamp_type": "LogAppendTime"}, 0),
+        ({"message_timestamp_before_max_ms": str(2**50)}, OLDEST_CHECKED),
     ],
 )
 async def test_topics_that_need_flags_are_uploaded_with_them(far, configs, flags):
@@ -192,7 +191,7 @@ async def test_topics_that_need_flags_are_uploaded_with_them(far, configs, flags
     keyed = encode_batch([Record(key=b"k", value=b"v", timestamp_ms=1)])
     await client.ask(produce({("t", 0): keyed, ("plain", 0): keyed}))
     ((flagged, plain),) = map(records_of, leader.requests)
-    assert (decode_reference(flagged).flags, decode_reference(plain).flags & ~URGENT) == (flags, MAY_BE_STAMPED)
+    assert (decode_reference(flagged).flags, decode_reference(plain).flags & ~URGENT) == (flags, 0)
 
 
 LARGE = batch(b"v", 700_000)

@@ -23,7 +23,6 @@ from raylog.storage.keys import upload_key
 from raylog.storage.reads.read_plan import decode_read_plan
 from raylog.storage.reference import (
     KEYS_CHECKED,
-    MAY_BE_STAMPED,
     OLDEST_CHECKED,
     URGENT,
     decode_reference,
@@ -203,14 +202,13 @@ async def test_nothing_is_acknowledged_before_the_slot_is_durable(cluster: Any, 
     [
         ({"cleanup.policy": "compact"}, KEYS_CHECKED),
         ({"message.timestamp.before.max.ms": str(2**50)}, OLDEST_CHECKED),
-        (LOG_APPEND_TIME, MAY_BE_STAMPED),
     ],
 )
 async def test_a_reference_needs_the_flag_that_the_topics_settings_ask_for(cluster, kit, configs, flag):
     """A reference lacks the flag if the settings have changed since the gateway checked the batch."""
     client = await cluster.lead(kit.assignment(**configs))
     gateway = Gateway(cluster, kit)
-    for flags in (0, (KEYS_CHECKED | OLDEST_CHECKED | MAY_BE_STAMPED) & ~flag):
+    for flags in (0, (KEYS_CHECKED | OLDEST_CHECKED) & ~flag):
         (reference,) = await gateway.upload(kit.batch(b"a"), flags=flags)
         assert (await send(client, kit, reference))[0] is ErrorCode.not_leader_or_follower
     (reference,) = await gateway.upload(kit.batch(b"b"), flags=flag)
@@ -231,7 +229,7 @@ async def stamps_read(cluster, client, kit):
 async def test_readers_and_duplicates_get_the_log_append_time_that_the_producer_was_told(cluster, kit):
     client = await cluster.lead(kit.assignment(**LOG_APPEND_TIME))
     batches = [kit.batch(b"v", producer_id=9, epoch=0, sequence=sequence) for sequence in range(3)]
-    references = await Gateway(cluster, kit).upload(*batches, flags=MAY_BE_STAMPED)
+    references = await Gateway(cluster, kit).upload(*batches)
     sent = [client.send(kit.produce_request({0: reference})) for reference in references]
     told = [only(await answer).log_append_time for answer in sent]
     assert None not in told
