@@ -33,7 +33,6 @@ from raylog.model.routing import LeaderEndpoint
 from raylog.model.runtime.clock import Clock, SystemClock, system_random
 from raylog.model.runtime.logs import role_logger
 from raylog.protocol.batches.records import Record, encode_batch
-from raylog.protocol.internal.connection import GREETING
 from raylog.protocol.messages import request_types
 from raylog.protocol.topic_produce import PRODUCE
 from raylog.protocol.transport.frame_memory import SIZE_BYTES
@@ -141,7 +140,6 @@ async def _produce(endpoint: LeaderEndpoint) -> None:
     request: Payload = types.ProduceRequest(transactional_id=None, acks=-1, timeout=ms(1000), topic_data=(topic,))
     reader, writer = await asyncio.open_unix_connection(endpoint.unix_path)
     writer.writelines(encode_request(request, correlation_id=1))
-    await reader.readexactly(len(GREETING))
     answer = await reader.readexactly(int.from_bytes(await reader.readexactly(SIZE_BYTES), "big"))
     writer.close()
     response: Any = decode_response(PRODUCE, version, answer)[1]

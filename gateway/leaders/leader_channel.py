@@ -10,6 +10,7 @@
 
 import asyncio
 import contextlib
+import socket
 from collections.abc import Callable, Iterable
 from enum import StrEnum
 from functools import partial
@@ -32,7 +33,6 @@ from raylog.protocol.internal.connection import (
     ERROR_BIT,
     FAILURE_FRAME_BYTES,
     FRAME_BYTES_MAX,
-    GREETING_ID,
     OFFER_BIT,
     RequestFailedError,
     decode_failure,
@@ -319,6 +319,9 @@ class LeaderChannel(RelayingProtocol):
         waiting, self._not_yet_sent = self._not_yet_sent, None
         if waiting:
             self.write(waiting)
+        connection = None if self._transport is None else self._transport.get_extra_info("socket")
+        if self._offered is not None and connection is not None and connection.family == socket.AF_UNIX:
+            self._offer(self._offered)
 
     def may_send_after(self, waited_s: float) -> bool:
         """Only a suspension counts. A request that waits for a slow leader would also wait in the socket."""
@@ -356,8 +359,6 @@ class LeaderChannel(RelayingProtocol):
             return
         request = self._in_flight.pop(response_correlation_id(frame) & CORRELATION_ID_MASK, None)
         if request is None:
-            if self._offered is not None and response_correlation_id(frame) == GREETING_ID:
-                self._offer(self._offered)
             return
         self.budget.give_back(request.size_bytes)
         if request.response.done():

@@ -9,9 +9,9 @@ from raylog.gateway.leaders.produce_channel import Flight, ProduceChannel
 from raylog.partition.produce_order import Chain
 from raylog.protocol.internal.writes import ResultTable, Row, decode_batches
 from raylog.protocol.kafka.records import PartitionProduceData, ProduceRequest, TopicProduceData, topic_key
-from raylog.protocol.produce_results import BatchResult, named_topic, result_of
+from raylog.protocol.produce_results import BatchResult, named_topic
 from raylog.protocol.topic_produce import PRODUCE
-from raylog.protocol.values import ms
+from raylog.protocol.values import ms, to_timestamp_ms
 from raylog.protocol.wire import decode_request, encode_request, encode_response, read_response
 
 
@@ -77,3 +77,10 @@ def send_row(
     flight = _Awaited(deadline_s)
     channel.add(row, flight, channel._clock.monotonic(), has_records=True)
     return flight.outcome
+
+
+def result_of(part) -> BatchResult:
+    result = BatchResult(part.base_offset, to_timestamp_ms(part.log_append_time), part.log_start_offset)
+    result.error_code, result.message = part.error_code, part.error_message
+    result.faults = tuple((int(one.batch_index), one.batch_index_error_message or "") for one in part.record_errors)
+    return result

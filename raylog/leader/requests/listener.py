@@ -33,7 +33,6 @@ from raylog.protocol.fetch_codec import FetchResults, fetch_codec
 from raylog.protocol.gather import Part
 from raylog.protocol.internal.connection import (
     FRAME_BYTES_MAX,
-    GREETING,
     OFFER_BIT,
     Origin,
     RequestFailedError,
@@ -101,7 +100,6 @@ class LeaderConnection(RelayingProtocol):
         connection = self._transport.get_extra_info("socket")
         if connection is not None and connection.family == socket.AF_UNIX:
             self._shared = SharedFrames(connection)
-            self.write((GREETING,))
         elif connection is not None:
             self.keep_alive(_IDLE_S)
 

@@ -9,14 +9,13 @@
 - A *failure frame* replaces the response to a request that the leader cannot decode, serve or respond to. It has only
   the correlation id, with ``ERROR_BIT``, and an error code.
 - A *ping* is an OffsetForLeaderEpoch request without topics.
-- A leader starts a connection on its Unix socket with a *greeting*, which invites the gateway to offer shared memory.
 
 Frames that are not Kafka's start with a byte with which no request or response does.
 
 - 0x80: compressed frames (``raylog.protocol.transport.frame_compression``).
 - 0x81: the frames of the relay between zones (``raylog.protocol.relay``).
 - 0x82 and 0x83: tables of batches and of their results (``writes``).
-- 0xff: the greeting, and the offer of shared memory and references to it (``raylog.protocol.transport.frame_memory``).
+- 0xff: the offer of shared memory and references to it (``raylog.protocol.transport.frame_memory``).
 """
 
 import struct
@@ -40,9 +39,6 @@ FRAME_BYTES_MAX: Final = 2**31 - 2**20
 """The largest frame on any internal connection. Only a damaged stream announces more, so the receiver then disconnects.
 The configured limits fail single requests instead, and need not agree between processes."""
 
-GREETING_ID: Final = -1
-"""The correlation id of the unsolicited frame by which a leader tells a gateway that it supports shared memory."""
-GREETING: Final = struct.pack(">ii", 4, GREETING_ID)
 
 _PING_START: Final = struct.pack(">ihh", 17, 23, 4)
 """The size prefix, and OffsetForLeaderEpoch version 4."""

@@ -7,8 +7,7 @@ them then carries only the requests' locations.
   responds or the connection is shut down (``hang_up``).
 - So a copy is intact if the connection is still open *after* the copy was made. Otherwise the leader discards it.
 - A crash leaks nothing: the memory is anonymous, and the kernel frees it when the last process releases it.
-- A leader that could read a gateway's memory sends a greeting. The gateway then offers its memory, and sends references
-  only once the leader has opened it. So either side may run a Raylog release without this feature.
+- A gateway offers its memory on each Unix socket, and sends references only once the leader has opened it.
 - If shared memory is unavailable or full, requests go through the socket, as they do between machines.
 """
 

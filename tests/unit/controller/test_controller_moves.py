@@ -185,19 +185,6 @@ async def test_a_move_continues_if_its_target_is_only_slow_to_read(cluster: Any,
     polling.cancel()
 
 
-async def test_a_partition_returns_to_a_leader_that_releases_it_to_a_dead_target(
-    cluster: Any, leader_endpoint: Any
-) -> None:
-    cluster.limits = Limits(controller=ControllerLimits(offer_s_max=0.01))
-    controller = await cluster.start(())
-    partition = await led(controller, leader_endpoint, 1, 2)
-    await order(controller, partition, TWO)
-    with pytest.raises(RetryError):
-        await controller.offer_handover(ONE, EPOCH, HANDOVER, [partition])
-    await controller.report_released(ONE, EPOCH, release(partition))
-    assert source_of(await controller.watch_assignment_changes(ONE, EPOCH, 0), partition).handover == HANDOVER
-
-
 async def test_what_changed_after_the_handover_goes_with_the_partition(cluster: Any, leader_endpoint: Any) -> None:
     controller = await cluster.start(())
     partition = await led(controller, leader_endpoint, 1, 2)

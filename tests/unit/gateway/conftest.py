@@ -11,6 +11,7 @@ from typing import Any
 from uuid import UUID
 
 import pytest
+from kio.schema.errors import ErrorCode
 from kio.schema.offset_for_leader_epoch.v4.response import OffsetForLeaderEpochResponse
 from prometheus_client import CollectorRegistry
 
@@ -29,10 +30,11 @@ from raylog.model.routing import (
     TopicRoute,
 )
 from raylog.model.security import OPEN, ListenerSecurity
-from raylog.protocol.internal.connection import OFFER_BIT, decode_origin
+from raylog.protocol.internal.connection import OFFER_BIT, decode_origin, encode_failure
 from raylog.protocol.internal.feed import DECLINED, Poll, Updates
 from raylog.protocol.internal.requests import read_leader_request
 from raylog.protocol.internal.writes import is_batch_table
+from raylog.protocol.transport.frame_memory import is_offer
 from raylog.protocol.transport.framing import FrameProtocol
 from raylog.protocol.values import NO_THROTTLE
 from raylog.protocol.wire import decode_request, decode_response, encode_request, encode_response, request_head
@@ -179,6 +181,9 @@ class _LeaderConnection(FrameProtocol):
             task.cancel()
 
     def frame_received(self, frame: bytes | memoryview) -> None:
+        if is_offer(frame):
+            self.write((encode_failure(int.from_bytes(frame[2:6]), ErrorCode.unknown_server_error),))
+            return
         if (origin := decode_origin(frame)) is not None:
             self.origin = origin
             return

@@ -6,7 +6,7 @@ from typing import Any
 
 from raylog.model.routing import LeaderEndpoint
 from raylog.protocol.handshake import ClusterSecret
-from raylog.protocol.internal.connection import CORRELATION_ID_MASK, FAILURE_FRAME_BYTES, GREETING_ID, decode_failure
+from raylog.protocol.internal.connection import CORRELATION_ID_MASK, FAILURE_FRAME_BYTES, decode_failure
 from raylog.protocol.wire import decode_response, encode_request, response_correlation_id
 from raylog.storage.reads.read_plan import is_read_plan
 from tests.unit.leader.kit import NO_WAIT_S
@@ -72,8 +72,6 @@ class Client:
                 size = int.from_bytes(await self._reader.readexactly(4), "big")
                 frame = await self._reader.readexactly(size)
                 correlation_id = response_correlation_id(frame)
-                if correlation_id == GREETING_ID:
-                    continue
                 api_key, version, answer = self._asked.pop(correlation_id & CORRELATION_ID_MASK)
                 if len(frame) == FAILURE_FRAME_BYTES and (failure := decode_failure(frame)) is not None:
                     answer.set_exception(failure)

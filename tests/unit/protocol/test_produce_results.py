@@ -10,9 +10,10 @@ from kio.schema.errors import ErrorCode
 from raylog.gateway.handlers import served_apis
 from raylog.model.errors import InvalidError
 from raylog.protocol.internal.writes import BatchTable, ResultTable, Row, decode_batches, decode_results
-from raylog.protocol.produce_results import BatchResult, ProducedBatch, failure, produce_response, result_of
+from raylog.protocol.produce_results import BatchResult, ProducedBatch, failure, produce_response
 from raylog.protocol.topic_produce import FIRST_VERSION_WITH_TOPIC_IDS, PRODUCE
 from raylog.protocol.wire import encode_response, read_response
+from tests.harness.batch_tables import result_of
 
 API = served_apis()[PRODUCE]
 ROW_FIELDS = ("chain", "index", "records", "starts_request", "timeout_ms", "topic", "transactional_id", "version")

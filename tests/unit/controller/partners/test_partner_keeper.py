@@ -206,7 +206,7 @@ async def test_the_overhead_of_idle_gateways_is_not_taken_for_load():
 async def test_a_report_returns_the_means_of_its_node_and_zone():
     world = World("aaab")
     world.commit(records.NodeDraining(node="2", start_id="", is_draining=True))
-    for node, index, busy in (("0", 0, 0.5), ("1", 0, 0.0), ("2", 0, 0.0, GatewayLoad(demand=0.0)), ("3", 0, 0.0)):
+    for node, index, busy in (("0", 0, 0.5), ("1", 0, 0.0), ("2", 0, 0.0), ("3", 0, 0.0)):
         await world.reports.report_gateway(node, index, 0.0, GatewayLoad(demand=0.0, busy=busy))
     await asyncio.sleep(2)
     assert await world.reports.report_gateway("0", 1, 0.0, GatewayLoad(demand=0.0, busy=1.0)) == (0.75, 0.5)
