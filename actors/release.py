@@ -89,7 +89,8 @@ def close_foreign_actors(names: Sequence[str], timeout_s: float) -> None:
         actors = [actor for actor in table.actors(NAMESPACE) if actor.name in names]
         if running := [actor.name for actor in actors if actor.state == actor.ALIVE]:
             here = NodeAffinitySchedulingStrategy(context.get_node_id(), soft=False)
-            task: Any = ray.remote(num_cpus=0, max_calls=1, max_retries=0, scheduling_strategy=here)(ask_to_close)
+            remote: Any = ray.remote
+            task = remote(num_cpus=0, max_calls=1, max_retries=0, scheduling_strategy=here)(ask_to_close)
             ray.wait([task.remote(running)], timeout=_WORKER_START_S_MAX + timeout_s)
         for actor in actors:
             table.kill(actor)

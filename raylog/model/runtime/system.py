@@ -358,6 +358,17 @@ class WritableWatch:
 # Processes
 
 
+def stack_limit_lifter() -> Callable[[], object] | None:
+    """Return a function that moves the calling thread's stack limit below all stacks, or None before Python 3.14.2."""
+    try:
+        set_stack = ctypes.pythonapi["PyUnstable_ThreadState_SetStackProtection"]
+    except AttributeError:
+        return None
+    this_thread = ctypes.pythonapi["PyThreadState_Get"]
+    this_thread.restype, set_stack.argtypes = ctypes.c_void_p, [ctypes.c_void_p, ctypes.c_void_p, ctypes.c_size_t]
+    return lambda: set_stack(this_thread(), 0, sys.maxsize)
+
+
 def usable_cpus() -> int:
     """Return the number of CPUs that this process may run on."""
     return os.process_cpu_count() or 1

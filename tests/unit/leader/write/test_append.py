@@ -6,6 +6,8 @@ from typing import Any
 
 import pytest
 
+from raylog.protocol.internal.connection import RequestFailedError
+
 
 async def test_what_fails_after_offsets_were_given_ends_the_leader(
     cluster: Any, kit: Any, monkeypatch: pytest.MonkeyPatch
@@ -24,13 +26,13 @@ async def test_what_fails_after_offsets_were_given_ends_the_leader(
     await client.gone()
 
 
-async def test_what_fails_before_that_ends_only_the_connection(cluster: Any, kit: Any) -> None:
+async def test_what_fails_before_that_fails_only_the_request(cluster: Any, kit: Any) -> None:
     client = await cluster.lead(kit.assignment(0))
     other = await cluster.client()
     (hosted,) = cluster.leaders[-1]._parts.partitions
     config, hosted.core.config = hosted.core.config, None
-    client.send(kit.produce_request({0: kit.batch(b"a")}))
-    await client.gone()
+    with pytest.raises(RequestFailedError):
+        await client.ask(kit.produce_request({0: kit.batch(b"a")}))
     hosted.core.config = config
     response = await other.ask(kit.produce_request({0: kit.batch(b"a")}))
     assert response.responses[0].partition_responses[0].base_offset == 0
