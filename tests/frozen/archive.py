@@ -7,12 +7,15 @@ from pathlib import Path
 
 from pyiceberg.io.pyarrow import PyArrowFileIO
 
+from raylog.model.limits.controller import ControllerLimits
 from raylog.model.runtime.clock import SystemClock
 from raylog.storage.stores import local_store
 from raylog.storage.stores.object_store import ObjectMeta
 from tests.frozen import workload
 
 ARCHIVES = Path(__file__).parents[1] / "golden" / "buckets"
+NO_UPGRADE_WAIT = ControllerLimits(upgrade_wait_s=0.01)
+"""No controller of an archived cluster is running."""
 _EXPECTED = "expected.json"
 
 

@@ -1,6 +1,7 @@
 """A follower or link copies a compacted topic that transactions have written and that its source has cleaned."""
 
 import zipfile
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -22,6 +23,7 @@ from raylog.model.limits.links import LinkLimits
 from raylog.model.runtime.clock import SystemClock, system_random
 from raylog.protocol.batches.batch import headers
 from raylog.storage.stores.store_url import open_store
+from tests.frozen.archive import NO_UPGRADE_WAIT
 from tests.harness.cleaned_logs import replayed
 from tests.harness.load import until
 from tests.harness.log_reader import whole_log
@@ -54,7 +56,8 @@ def upgraded(make_cluster, tmp_path):
     """The cluster of ``EARLIER_BUCKETS``. It has not cleaned since."""
     with zipfile.ZipFile(EARLIER_BUCKETS) as buckets:
         buckets.extractall(tmp_path)
-    cluster = make_cluster(default_wal="object", leaders_per_class=1, limits=Limits(compaction=BY_HAND))
+    limits = Limits(compaction=BY_HAND, controller=NO_UPGRADE_WAIT)
+    cluster = make_cluster(default_wal="object", leaders_per_class=1, limits=limits)
     assert committed(cluster) == COMMITTED_EARLIER
     return cluster
 
@@ -62,7 +65,8 @@ def upgraded(make_cluster, tmp_path):
 @pytest.fixture
 def follow(make_cluster, tmp_path):
     def start(source, name="copy"):
-        return make_cluster(tmp_path / name, follow=source.store_url, default_wal="object", limits=OFTEN, seed=2)
+        limits = replace(OFTEN, controller=NO_UPGRADE_WAIT)
+        return make_cluster(tmp_path / name, follow=source.store_url, default_wal="object", limits=limits, seed=2)
 
     return start
 

@@ -11,7 +11,6 @@ from raylog.bucket.source import Source
 from raylog.cli.main import run
 from raylog.deletion.past import collect_bucket
 from raylog.model.features import METADATA_VERSION
-from raylog.model.limits.controller import ControllerLimits
 from raylog.model.limits.leader import CompactionLimits
 from raylog.model.runtime.clock import SystemClock, system_random
 from raylog.model.runtime.logs import role_logger
@@ -20,7 +19,7 @@ from raylog.storage.stores.store_url import open_store
 from raylog.tables.catalog import open_catalog
 from tests.ci.steps import RELEASES
 from tests.frozen import contents, workload
-from tests.frozen.archive import archive_of, cluster_options, thaw
+from tests.frozen.archive import NO_UPGRADE_WAIT, archive_of, cluster_options, thaw
 from tests.frozen.client import Client
 from tests.harness.built_in_registry import RunningRegistry
 from tests.harness.cluster import running
@@ -33,7 +32,7 @@ from tests.harness.transactions import wait_for_markers
 
 LIMITS = replace(
     OFTEN,
-    controller=ControllerLimits(upgrade_wait_s=0.01),
+    controller=NO_UPGRADE_WAIT,
     compaction=CompactionLimits(interval_s=3600.0, cleaning_bytes=1, sources_max=4, expiring_s=0.0),
 )
 TOOLS = {"clock": SystemClock(), "rng": system_random()}

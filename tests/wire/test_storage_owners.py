@@ -25,6 +25,7 @@ from raylog.storage.wals.wal_class import open_wal, parse_wal_class
 from raylog.storage.wals.wal_disk import PosixDisk
 from raylog.storage.wals.wal_format import encode_fence_mark
 from raylog.storage.wals.wal_owner import ForeignWalError
+from tests.frozen.archive import NO_UPGRADE_WAIT
 from tests.harness.steady_producer import read_all
 
 pytestmark = pytest.mark.long
@@ -60,7 +61,8 @@ def serve(make_cluster):
     def start(bucket, wal):
         check(bucket, wal)
         options = {"wal": {"w": wal}, "default_wal": "w", "leaders_per_class": 1}
-        return make_cluster(store_url=bucket.as_uri(), seed=next(seeds), **options)
+        limits = Limits(controller=NO_UPGRADE_WAIT)
+        return make_cluster(store_url=bucket.as_uri(), seed=next(seeds), limits=limits, **options)
 
     return start
 
