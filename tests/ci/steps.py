@@ -187,6 +187,7 @@ def _fast_steps() -> Iterator[Step]:
         yield Step(
             name=f"test-long/{share}", lane=Lane.ALONE, arguments=(f"--share={share}/{_LONG_SHARES}", "--whole-files")
         )
+    yield Step(name="test-long/frozen", lane=Lane.ALONE, arguments=("tests/wire/test_frozen_releases.py",))
     yield Step(name="test-compiled", lane=Lane.ALONE, tools=("cc",))
     yield Step(name="test-released", lane=Lane.ALONE)
     tools = ("helm", "docker-compose", "weed", "wget", "promtool", "actionlint")

@@ -47,5 +47,9 @@ CHANGES: tuple[Change, ...] = (
             "test_lost_head.py::test_an_upgrade_does_not_wait_for_a_silent_head": "No such command 'upgrade'",
         },
     ),
+    Change(
+        "A job's driver and workers run one release, so a pickled decoder may name any module.",
+        {"test_evolution.py::test_workers_of_earlier_releases_can_load_only_a_read_by_name": "raylog.data.evolution"},
+    ),
 )
 """Empty this list when you add a release. A listed test that passes, fails differently or is missing is an error."""
