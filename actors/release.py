@@ -80,7 +80,7 @@ def close_foreign_actors(names: Sequence[str], timeout_s: float) -> None:
 
     # Ray sends a nested function by value, so it runs with any release.
     def ask_to_close(running: list[str]) -> None:
-        closing = [ray.get_actor(name, NAMESPACE).close.remote() for name in running]
+        closing: list[Any] = [ray.get_actor(name, NAMESPACE).close.remote() for name in running]
         ray.wait(closing, num_returns=len(closing), timeout=timeout_s)
 
     context = ray.get_runtime_context()
