@@ -23,7 +23,8 @@ def other_release(tmp_path):
 def test_another_release_is_kept_out(cluster, other_release, tmp_path):
     where = ("--address", cluster.address)
     start = ("start", *where, "--store", str(tmp_path / "bucket"), "--listen", "127.0.0.1:9092", "--metrics", "")
-    start += ("--run-dir", str(tmp_path / "run"), "--spares", "0")
+    (config := tmp_path / "raylog.toml").write_text(f'run_dir = "{tmp_path}/run"\nspares = 0\n')
+    start += ("--config", str(config))
     a, b = cluster.add_node("a", is_head=True), cluster.add_node("b")
     cluster.raylog(*start)
     create_topic(a.bootstrap, "load", "file")
