@@ -4,8 +4,10 @@ controller, and waiting until clients are served.
 The command line imports this module, so slow imports are deferred until they are needed.
 """
 
+import logging
 import socket
 from collections.abc import Callable, Iterator
+from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -13,6 +15,7 @@ from raylog.actors import ray_internals
 from raylog.actors.process.lasting_errors import forget_errors, last_reason, raise_reported_error
 from raylog.actors.release import is_foreign, record_release
 from raylog.actors.settings import CONTROLLER_NAME
+from raylog.model.admin import CONTROLLER_UPGRADES
 from raylog.model.config import ClusterConfig, HostPort
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.runtime.clock import Clock, SystemClock, block, system_random
@@ -34,6 +37,7 @@ _START_BYTES: Final = 8 << 20
 READY_TIMEOUT_S = 120.0
 POLL_S = 0.05
 _CALL_S_MAX = 10.0
+_warn_once = cache(logging.getLogger(__name__).warning)
 NO_CONTROLLER: Final = (
     "Raylog's controller is not responding, because it is restarting or Ray's head is lost: try again, and run "
     "'raylog doctor' if this lasts."
@@ -214,6 +218,8 @@ def controller_status(controller: Any) -> dict[str, Any]:
         outcome = ray.get(controller.call.remote("status", (), {}), timeout=5)
     except ray.exceptions.RayError:
         return {}
+    if outcome.error and CONTROLLER_UPGRADES in outcome.message:
+        _warn_once(CONTROLLER_UPGRADES)
     return {} if outcome.error else dict(outcome.value)
 
 

@@ -48,7 +48,7 @@ class HandOver:
     """The epoch base of the adoption that ends here."""
     handover: int
     first_slot: int
-    """The lowest slot of this log that the partition's index may point into, or 0 if it points into none."""
+    """0 since 0.7.0. Before, the lowest slot of this log that the partition's index may point into, or 0 for none."""
     handed_log_start_offset: int = -1
     handed_end_offset: int = -1
     """The partition's end offset in the handover, or -1 if nothing changed afterwards."""

@@ -1,5 +1,6 @@
 """``raylog serve`` asked to stop before it serves, or together with its Ray: no traceback, and nothing left behind."""
 
+import asyncio
 import os
 import signal
 import subprocess
@@ -10,6 +11,9 @@ import psutil
 import pytest
 
 from raylog.lab.command import RAYLOG
+from raylog.model.runtime.clock import SystemClock, system_random
+from raylog.storage.stores.store_url import opened
+from tests.unit.controller.admin.test_older_metadata import stored, write_old_cluster
 
 pytestmark = pytest.mark.timeout(120)
 
@@ -30,6 +34,21 @@ def test_interrupted_start_ends_cleanly(
             process.send_signal(stop)
 
     assert _serve_until_it_ends(tmp_path, free_ports, answer, b"stopped during startup") == code
+
+
+def test_the_upgrade_of_an_older_bucket_is_announced_and_can_be_interrupted(tmp_path, free_ports):
+    async def on_bucket(action, *arguments):
+        async with opened((tmp_path / "bucket").as_uri(), "--store", SystemClock(), system_random()) as store:
+            return await action(store, *arguments)
+
+    def answer(process: subprocess.Popen[bytes], said: bytes) -> None:
+        if b"about to be upgraded" in said:
+            process.send_signal(signal.SIGINT)
+
+    (tmp_path / "bucket").mkdir()
+    asyncio.run(on_bucket(write_old_cluster, 15))
+    assert _serve_until_it_ends(tmp_path, free_ports, answer, b"stopped during startup") == 130
+    assert asyncio.run(on_bucket(stored)).metadata_version == 15
 
 
 def test_a_server_whose_ray_is_asked_to_stop_as_well_ends(tmp_path: Path, free_ports: list[int]) -> None:

@@ -27,7 +27,7 @@ from typing import NamedTuple
 from raylog.leader.backoff import Retries
 from raylog.leader.environment import Environment
 from raylog.leader.flush.flush_path import FlushPath
-from raylog.leader.log.checkpoints import first_slot_of, snapshot_of
+from raylog.leader.log.checkpoints import snapshot_of
 from raylog.leader.log.recovery import Recovered
 from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions
 from raylog.leader_log.checkpoint_format import encode_checkpoint
@@ -47,8 +47,6 @@ class _Written(NamedTuple):
     handover: Handover
     partitions: dict[TopicPartition, PartitionSnapshot]
     """The partition states stored in the handover."""
-    slot: int
-    """All changes since the handover are in slots after this one."""
     began_s: float
     """The boottime at which the handover began to be written."""
 
@@ -165,15 +163,12 @@ class Handovers:
 
     def _event(self, hosted: HostedPartition, written: _Written) -> HandOver:
         handed, end_offset = written.partitions[hosted.partition], hosted.core.log_end_offset
-        first_slot = first_slot_of(self._leader_id, handed.index)
-        if not first_slot and handed.end_offset < end_offset:
-            first_slot = written.slot + 1
         return HandOver(
             partition=hosted.partition,
             end_offset=end_offset,
             epoch_base=hosted.epoch_base,
             handover=written.handover.number,
-            first_slot=first_slot,
+            first_slot=0,
             handed_log_start_offset=handed.log_start_offset,
             handed_end_offset=handed.end_offset,
         )
@@ -193,7 +188,6 @@ class Handovers:
 
     async def _write(self, leaving: Sequence[HostedPartition]) -> _Written:
         """Flush, then write one handover object with the flushed state of these partitions."""
-        slot = self._log.acknowledged_slot
         await self._flusher.drain()
         written_s = self._clock.boottime()
         snapshots = [
@@ -208,7 +202,7 @@ class Handovers:
             state=state,
         )
         await self._put(handover)
-        return _Written(handover, {led.partition: led.state for led in snapshots}, slot, written_s)
+        return _Written(handover, {led.partition: led.state for led in snapshots}, written_s)
 
     async def _put(self, handover: Handover, *, is_there: bool = False) -> None:
         write = partial(write_handover, self._store, handover, is_there=is_there)

@@ -19,11 +19,9 @@ from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions
 from raylog.leader_log.checkpoint_format import ROW_BYTES, EncodedPartition, encode_partition, join_checkpoint
 from raylog.leader_log.log_state import LedSnapshot
 from raylog.model.errors import RetryError
-from raylog.model.ids import LeaderId
 from raylog.model.runtime.clock import yielding
 from raylog.model.runtime.logs import fields
 from raylog.model.runtime.tasks import gather
-from raylog.partition.offset_index import IndexSnapshot
 from raylog.storage.slot_events import SegmentPut
 from raylog.storage.slot_format import MAX_META_BYTES
 
@@ -259,11 +257,3 @@ def snapshot_of(hosted: HostedPartition, as_of_slot: int) -> LedSnapshot:
         as_of_slot=as_of_slot,
         state=hosted.core.snapshot(),
     )
-
-
-def first_slot_of(leader_id: LeaderId, index: IndexSnapshot) -> int:
-    """Return the oldest slot of this leader's log that holds any of a partition's records, according to its open
-    index rows. Return 0 if there is none. Only releases without index pages use the result."""
-    sources, numbers, *_ = index.columns
-    # The rows for one log are in slot order.
-    return next((number for source, number in zip(sources, numbers, strict=True) if source == leader_id), 0)

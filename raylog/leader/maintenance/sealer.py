@@ -12,7 +12,7 @@ from collections import defaultdict, deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from itertools import chain
+from itertools import batched, chain
 from typing import Final
 
 from raylog.leader.environment import Environment
@@ -226,8 +226,7 @@ class Sealer:
                 due.append(hosted.core)
                 self._to_unseal.add(hosted)  # this attempt may fail
         done = 0
-        for start in range(0, len(due), _UNSEALINGS_PER_SLOT_MAX):
-            some = due[start : start + _UNSEALINGS_PER_SLOT_MAX]
+        for some in batched(due, _UNSEALINGS_PER_SLOT_MAX, strict=False):
             events = filter(None, await in_parallel(self._plan_unsealing, some, concurrency=_UNSEALINGS_MAX))
             written = [self._flusher.write(event) for event in events if self._may_change(event.partition)]
             await gather(*map(asyncio.shield, written))
