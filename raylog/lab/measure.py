@@ -168,7 +168,8 @@ def _sort(lines: Sequence[Event]) -> _Lines:
                 at, ended = round(line["at"] - began, 3), round(line["ended"] - began, 3)
                 label = line["label"]
                 seen.marks.append(Mark(at=at, ended=ended, kind=line["kind"], label=label, failure=line["failure"]))
-                seen.blows += [Disruption(when - began, label) for when in line["blows"]]
+                lasts_s = ended - at if line["kind"] == "upgrade" else 0.0  # its stop takes effect at any time
+                seen.blows += [Disruption(when - began, label, lasts_s) for when in line["blows"]]
     seen.marks.sort(key=lambda mark: mark.at)
     return seen
 

@@ -102,6 +102,7 @@ class Disruption(NamedTuple):
 
     at: float
     label: str
+    lasts_s: float = 0.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -152,7 +153,7 @@ def _absences(
         begin, end = min(max(last_acknowledged, new.due), new.acknowledged), new.acknowledged
         earliest = min(begin - _BEGINS_LATE_S, max(last_sent - _TAKES_EFFECT_S, last_change))
         latest = min(max(begin, new.sent) + _BEGINS_EARLY_S, end)
-        fault = next((one for one in reversed(faults) if earliest <= one.at <= latest), None)
+        fault = next((one for one in reversed(faults) if earliest - one.lasts_s <= one.at <= latest), None)
         if fault is not None:
             waiting_since = max(fault.at, last_sent, last_change)
             if last_acknowledged - waiting_since > end - begin:

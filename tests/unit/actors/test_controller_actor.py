@@ -47,7 +47,7 @@ class Handle:
 def actor() -> ControllerActor:
     made = object.__new__(ControllerActor)  # without a role's process round it
     made._controller, made._thread = Controller(), SimpleNamespace(call=lambda work: work)
-    made._pickles, made._standby, made._is_waiting = RoutePickles(), None, False
+    made._pickles, made._standby, made._starting, made._is_waiting = RoutePickles(), None, None, False
     return made
 
 

@@ -12,6 +12,7 @@ from raylog.actors import controller_actor, gateway_actor, leader_actor, ray_int
 from raylog.actors.process import constructor, restarts
 from raylog.actors.process.loop_thread import EXIT_FAILED, ping_role
 from raylog.model.config import ClusterConfig
+from raylog.version import RELEASE
 from tests.harness.clocks import ManualClock
 
 
@@ -81,7 +82,7 @@ def test_a_failed_constructor_logs_its_cause_ignores_pings_and_exits(
     monkeypatch.setattr(leader_actor, "newest_incarnation", lambda names, leader_id: 2)
     monkeypatch.setattr(module, "LoopThread", Mock())
     monkeypatch.setattr(module, "this_node", Mock(side_effect=ImportError("half installed")))
-    actor = getattr(module, name)(ClusterConfig(), *arguments)
+    actor = getattr(module, name)(RELEASE, ClusterConfig(), *arguments)
     assert "ImportError: half installed" in caplog.text
     assert ping_role(actor) is None
     exit_after_pause.assert_called_once_with(EXIT_FAILED)

@@ -52,6 +52,12 @@ def test_a_blow_is_the_cause_of_what_it_falls_into(blow_at: float, cause: str) -
     assert found.cause == cause
 
 
+@pytest.mark.parametrize(("lasts_s", "cause"), [(60, "upgrade"), (3, MOVE)])
+def test_an_upgrade_causes_what_begins_during_it(lasts_s: float, cause: str) -> None:
+    found = _one(leaderless_periods(_log(1, 2), _times((0, 1.0), (0.5, 4.0)), [Disruption(-5, "upgrade", lasts_s)]))
+    assert found.cause == cause
+
+
 def test_a_move_that_was_under_way_before_a_blow_is_a_move() -> None:
     found = _one(leaderless_periods(_log(1, 2), _times((0, 1.0), (0.5, 4.0)), [Disruption(3.5, "kill b")]))
     assert found.cause == MOVE
