@@ -194,6 +194,9 @@ class FakeController:
         offsets, self.table_offsets = self.table_offsets, {}
         return offsets
 
+    async def pending_takeovers(self, leader_id):
+        return []
+
     async def deleted_of(self, partitions: Sequence[TopicPartition]) -> list[TopicPartition]:
         return [partition for partition in partitions if partition not in self.undeleted]
 
