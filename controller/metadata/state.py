@@ -22,6 +22,7 @@ from raylog.model.client_quotas import ClientQuotas, Entity
 from raylog.model.ids import BrokerId, LeaderId, TopicId, TopicPartition
 from raylog.model.links import Link
 from raylog.model.partners import PartnerKey, Partners
+from raylog.model.protections import AUTHENTICATION, RECORDED_AS, Protection, decode_protections
 from raylog.model.routing import BrokerEndpoint, LeaderEndpoint
 from raylog.model.security import ScramCredential
 from raylog.model.settings.broker_config_keys import is_acted_on
@@ -85,6 +86,18 @@ class MetadataState:
             value = getattr(self, each.name)
             setattr(copied, each.name, value.copy() if isinstance(value, dict | set | Indexes) else value)
         return copied
+
+    @property
+    def protections(self) -> frozenset[Protection] | None:
+        """The protections that the cluster's listeners must have, or None if its release did not record them."""
+        text = (self.retention_defaults.configs or {}).get(RECORDED_AS)
+        return None if text is None else decode_protections(text)
+
+    @property
+    def requires_authentication(self) -> bool:
+        """Whether clients must authenticate. Without a record of that, any user or ACL implies it."""
+        recorded = self.protections
+        return bool(self.scram_credentials or self.acls) if recorded is None else bool(recorded & AUTHENTICATION)
 
     def topic(self, name: str) -> TopicState | None:
         topic_id = self.topic_ids.get(name)

@@ -287,7 +287,7 @@ class _Survey:
 
     def _leaders_with_work(self, order: ErasureOrder) -> Iterator[LeaderId]:
         metadata = self._source.metadata
-        file = metadata.retention_defaults.configs or {}
+        file = metadata.retention_defaults.broker_configs or {}
         defaults = in_force(file, metadata.broker_configs, metadata.own_broker_configs)
         for log in self._source.leaders:
             own = [partition for partition in log.state.partitions if partition in self._cores]

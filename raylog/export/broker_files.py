@@ -50,7 +50,7 @@ def finish_folder(exporter: Exporter, static: Mapping[str, str], *, now_ms: int)
     starts = {(log.topic, log.number): log.log_start_offset for log in logs.values() if log.log_start_offset}
     ends = {(log.topic, log.number): log.end_offset for log in logs.values()}
     left_out: list[LeftOut] = []
-    static = static or metadata.retention_defaults.configs or {}
+    static = static or metadata.retention_defaults.broker_configs or {}
     settings = cluster_settings(in_force(static, metadata.broker_configs, metadata.own_broker_configs), left_out)
     snapshot = records.encode_snapshot([*_records(exporter, settings, left_out)], now_ms=now_ms)
     write_text(folder.path / LOG_STARTS, offset_checkpoint(starts))

@@ -200,7 +200,7 @@ ALL_QUOTAS: list[Record] = [
 def _newer(key: str) -> dict[str, Callable[[bytes], bytes]]:
     return {
         "slot": newer_slot,
-        "records": with_meta(lambda meta: meta.replace(b'{"version":16,', b'{"version":17,'), key),
+        "records": with_meta(lambda meta: meta.replace(b'{"version":16,', b'{"version":99,'), key),
         "type": with_meta(lambda meta: meta.replace(b'"type":"', b'"type":"future_', 1), key),
     }
 

@@ -54,7 +54,7 @@ from raylog.controller.metadata.records import (
 )
 from raylog.model.acls import Acl
 from raylog.model.errors import CorruptError
-from raylog.model.features import METADATA_VERSION
+from raylog.model.features import METADATA_VERSION, NEWEST_METADATA_VERSION
 from raylog.model.security import ScramCredential
 
 TOPIC = UUID("01234567-89ab-4def-8123-456789abcdef")
@@ -135,7 +135,7 @@ def test_a_field_with_a_default_may_be_missing():
     [
         (b"not json", "cannot be decoded"),
         (b"[]", "cannot be decoded"),
-        (b'{"version": %d, "records": []}' % (METADATA_VERSION + 1), "use a newer Raylog"),
+        (b'{"version": %d, "records": []}' % (NEWEST_METADATA_VERSION + 1), "use a newer Raylog"),
         (b'{"version": 1, "records": [{"type": "moon_landed"}]}', "moon_landed"),
         (b'{"version": 1, "records": [{"type": "topic_deleted"}]}', "missing fields: topic_id"),
         (b'{"version": 1, "records": [{"type": "topic_deleted", "topic_id": "x"}]}', "cannot be decoded"),
