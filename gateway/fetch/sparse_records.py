@@ -8,7 +8,8 @@ Other results are not examined. Rules:
   consumers reach the end offset.
 - A response that may have no record at or after the fetch offset continues with the following batches, as far as the
   limits allow. It may have ended with a run, a read plan or an index page, and a client that resumes after its last
-  record would get the same response for ever.
+  record would get the same response for ever. It does not continue if log cleaning has meanwhile removed one of its
+  aborted transactions: without that marker, the consumer would skip the producer's committed records.
 - Empty batches do not count as the first batch, which may exceed the limits (KIP-74). kafka-go returns to offset 1
   after a response that has only empty batches.
 - A link gets the batches as they are stored, because it takes a gap for proof that log compaction has removed all
@@ -28,6 +29,7 @@ from raylog.protocol.batches.batch import BatchHeader, headers, read_header
 from raylog.protocol.batches.gaps import is_filler, may_have_filler
 from raylog.protocol.fetch_codec import PartitionResult, Position
 from raylog.protocol.gather import RecordsParts
+from raylog.protocol.kafka.records import AbortedTransaction
 
 _UNREADABLE: Final = (CorruptError, OSError)
 _LINK_VERSIONS: Final = (0, 12)
@@ -132,6 +134,8 @@ async def _continued(
     while not batches.is_complete:
         # The requests grow with the fillers, of which one gap can have thousands.
         more = await _read(context, entry, batches.next_offset, max(1, batches.left_bytes) + batches.skipped_bytes)
+        if len(more.records) and _has_forgotten(more, aborted, batches.next_offset):
+            break
         try:
             batches.add(_joined(more.records))
         except _UNREADABLE as error:
@@ -143,6 +147,12 @@ async def _continued(
     if aborted:
         result.aborted_transactions = tuple(dict.fromkeys(aborted))
     return result
+
+
+def _has_forgotten(more: PartitionResult, aborted: list[AbortedTransaction], offset: int) -> bool:
+    """Return whether the result from ``offset`` on lacks an aborted transaction that began earlier. It cannot have
+    ended earlier, because a marker completes a response."""
+    return not {each for each in aborted if each.first_offset < offset} <= set(more.aborted_transactions or ())
 
 
 async def _read(context: FetchContext, entry: Subscribed, offset: int, max_bytes: int) -> PartitionResult:

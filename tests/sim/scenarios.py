@@ -63,6 +63,7 @@ from tests.sim.relay.scenarios import BUSY_RELAY_SHAPE, RELAY_SHAPE, relay_fault
 from tests.sim.run import RECOVERY_S_MAX, Run, amid_random_trouble, random_trouble
 from tests.sim.shape import EAGER_BALANCE, EAGER_BALANCE_CONFIGS, SPILLING_BYTES, Shape, limits
 from tests.sim.stall_scenarios import STALLED_SHAPE, STALLS_SHAPE, stalled_wal, stalls
+from tests.sim.subscribers.cleaned_tails import cleaned_tails, cleaned_tails_shape
 from tests.sim.subscribers.near_tails import near_tails, near_tails_shape
 from tests.sim.subscribers.scenarios import subscribers, subscribers_shape
 from tests.sim.table_scenarios import lagging_tables, table_shape
@@ -455,6 +456,7 @@ SCENARIOS = {
     "recreated": (RECREATED_SHAPE, recreated),
     "subscribers": (subscribers_shape, subscribers),
     "near_tails": (near_tails_shape, near_tails),
+    "cleaned_tails": (cleaned_tails_shape, cleaned_tails),
     "compacted": (COMPACTED_SHAPE, compacted),
     "lagging_tables": (table_shape, lagging_tables),
     "cleaned_together": (cleaning_shape, cleaned_together),

@@ -82,6 +82,7 @@ HAPPENED = {
     "recreated": {"delay": 3},
     "subscribers": {"incremental": 100, "full-fetch": 50, "quiet-append": 50, "tx-wrote": 3, "quiet-acl": 1, "move": 2},
     "near_tails": {"near-read": 300, "tx-wrote": 60},
+    "cleaned_tails": {"pause": 9, "tx-wrote": 18, "cleaned-read": 18},
     "overtaking_moves": {"move": 9, "delay": 9},
     "pipelined": {"move": 6, "failure": 6},
     "busy_relay": {"table-waited": 3, "ring-read": 30, "wal-read": 3},

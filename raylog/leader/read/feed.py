@@ -2,17 +2,22 @@
 
 An update has the batches since the subscriber's last one, in the form that a fetch would get them: from the tail cache,
 or as a read plan. If neither covers exactly those batches, it has only offsets, and consumers fetch for themselves.
+
+An update must list every transaction that its batches abort, because the subscriber joins them to earlier ones. Log
+cleaning forgets those transactions, so no update has cleaned batches.
 """
 
 from raylog.leader.environment import Environment
 from raylog.leader.partitions.hosted import HostedPartition, HostedPartitions
 from raylog.leader.read.plans import bucket_ranges, prefers_plan
 from raylog.leader.requests.call import Call
+from raylog.partition.offset_index import SEGMENT
 from raylog.partition.outcomes import FetchBounds
 from raylog.protocol.gather import RecordsParts
 from raylog.protocol.internal.feed import Update
 from raylog.protocol.internal.publisher import Cursor, Publisher
 from raylog.storage.reads.read_plan import encode_read_plan
+from raylog.storage.segment import is_cleaned
 
 
 class LeaderFeed:
@@ -63,7 +68,7 @@ class LeaderFeed:
 
     def _put_plan(self, hosted: HostedPartition, offset: int, bytes_max: int, update: Update) -> None:
         log, end_offset = hosted.core, update.high_watermark
-        if end_offset > log.flushed_end_offset:
+        if end_offset > log.flushed_end_offset or self._is_cleaned(hosted, offset):
             return
         bounds = FetchBounds(offset, end_offset, end_offset, update.last_stable_offset, update.log_start_offset)
         ranges = bucket_ranges(log.index, bounds, bytes_max)
@@ -72,6 +77,12 @@ class LeaderFeed:
             update.is_sparse = log.index.is_sparse(offset, end_offset)
             self._store.expect_read(ranges[0].key)
             self._metrics.tail_misses.add(1)
+
+    def _is_cleaned(self, hosted: HostedPartition, offset: int) -> bool:
+        """Return whether a flushed offset is in the log's clean part, which precedes all other rows."""
+        index = hosted.core.index
+        row = index[index.row_of(offset)]
+        return row.source == SEGMENT and is_cleaned(row.number)
 
     def _put_batches(self, hosted: HostedPartition, offset: int, bytes_max: int, update: Update) -> None:
         parts, size_bytes, end_offset = hosted.tail.read(offset, update.high_watermark, bytes_max, at_least_one=False)

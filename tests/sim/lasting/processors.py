@@ -107,7 +107,7 @@ class Processor:
         if dialect.raises_epoch:
             self._adopt(response)
 
-    async def _write(self, part: Part, value: str) -> None:
+    async def _write(self, part: Part, value: str, *, has_key: bool = False) -> None:
         if not self._dialect.raises_epoch:
             topic = part_of(ADD_PARTITIONS, "AddPartitionsToTxnTopic", name=part.topic, partitions=(part.index,))
             fields = {"transactional_id": self._client.name, "topics": (topic,), **self._identity}
@@ -115,7 +115,8 @@ class Processor:
             if any(codes_of(await self._client.ask(ADD_PARTITIONS, "AddPartitionsToTxn", **fields))):
                 return
         producer = {"base_sequence": self._sequences[part], "attributes": TRANSACTIONAL, **self._identity}
-        api, batch = self._dialect.produce, kafka.batch_of([value], self._world.clock.wall_ms(), **producer)
+        api = self._dialect.produce
+        batch = kafka.batch_of([value], self._world.clock.wall_ms(), has_keys=has_key, **producer)
         topics = kafka.topic_data(api, {part: batch})
         response = await self._client.ask(
             api, "Produce", transactional_id=self._client.name, acks=-1, timeout=ms(3_000), topic_data=topics

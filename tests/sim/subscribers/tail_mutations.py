@@ -71,6 +71,12 @@ def passed_on_updates_have_their_aborted_transactions() -> Iterator[None]:
         yield
 
 
+@mutation(anomaly="^wrong records: .* delivers the aborted record", directed="cleaned_tails")
+def a_leaders_updates_have_no_cleaned_batches() -> Iterator[None]:
+    with patch.object(LeaderFeed, "_is_cleaned", lambda *_: False):
+        yield
+
+
 @mutation(anomaly="^wrong tail: .* aborted earlier", directed="near_tails")
 def a_tail_does_not_serve_from_within_an_update_that_aborts() -> Iterator[None]:
     right = Tail.can_serve
