@@ -123,9 +123,10 @@ class GatewayServices:
 
     @property
     def has_acls(self) -> bool:
-        """Whether ACLs are enforced. They are if a listener authenticates its clients, or if
-        ``allow.everyone.if.no.acl.found`` is true."""
-        return self.broker.knows_clients or self.leaders.routes.index.config.allow_everyone_if_no_acl_found
+        """Whether ACLs are enforced. They are if a listener authenticates its clients, if
+        ``allow.everyone.if.no.acl.found`` is true, or if the cluster is locked."""
+        index = self.leaders.routes.index
+        return self.broker.knows_clients or index.config.allow_everyone_if_no_acl_found or index.table.is_locked
 
 
 class Client(MetadataClient, Protocol):

@@ -50,6 +50,8 @@ def start(
         wanted, users = with_admin(built, dict(os.environ))
         if is_running:
             apply_settings(cluster, change(running or wanted, wanted), _LOG.info, all_or_none=True)
+            if users:
+                cluster.store_users(users)
             cluster.wait_until_serving(wanted)
         else:
             cluster.start(wanted, users, _LOG.info, check=lambda: None, warn=_LOG.warning)

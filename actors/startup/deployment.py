@@ -6,7 +6,7 @@ The command line imports this module, so slow imports are deferred until they ar
 
 import logging
 import socket
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -19,7 +19,7 @@ from raylog.model.admin import CONTROLLER_UPGRADES
 from raylog.model.config import ClusterConfig, HostPort
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.runtime.clock import Clock, SystemClock, block, system_random
-from raylog.model.security import OPEN
+from raylog.model.security import OPEN, CredentialAlteration
 from raylog.model.settings.listener_settings import listeners_of
 from raylog.model.settings.registry_settings import registry_address, registry_listener
 
@@ -136,8 +136,8 @@ def _folders(config: ClusterConfig) -> Iterator[tuple[str, Path]]:
             yield f"the WAL {wal_class.mount}", wal_class.mount
 
 
-def start_controller(config: ClusterConfig, *, is_alone: bool) -> Any:
-    """Start the controller of a new deployment. The controller then starts all other roles.
+def start_controller(config: ClusterConfig, users: Sequence[CredentialAlteration], *, is_alone: bool) -> Any:
+    """Start the controller of a new deployment. The controller stores ``users``, and starts all other roles.
 
     ``is_alone`` means that the cluster can only ever have one node. Otherwise, the roles get a secret with which to
     authenticate to each other across nodes.
@@ -150,7 +150,7 @@ def start_controller(config: ClusterConfig, *, is_alone: bool) -> Any:
     options = {} if is_alone else role_options(config.store, READY_TIMEOUT_S)
     deployment_id = new_deployment_id(SystemClock().wall_ms(), system_random())
     record_release()
-    return _create_controller(config, deployment_id, None if is_alone else ClusterSecret.new(), options)
+    return _create_controller(config, deployment_id, None if is_alone else ClusterSecret.new(), options, users)
 
 
 def constructor_check(controller: Any) -> Check:
@@ -180,7 +180,11 @@ def resume_controller(secret: "ClusterSecret | None") -> None:
 
 
 def _create_controller(
-    config: ClusterConfig, deployment_id: str, secret: "ClusterSecret | None", options: dict[str, Any]
+    config: ClusterConfig,
+    deployment_id: str,
+    secret: "ClusterSecret | None",
+    options: dict[str, Any],
+    users: Sequence[CredentialAlteration] = (),
 ) -> Any:
     from raylog.actors.controller_actor import ControllerActor
     from raylog.actors.launcher import leader_placement, start_actor
@@ -190,7 +194,9 @@ def _create_controller(
     # controller then survives the loss of any other node, and restarts that node's leaders elsewhere long before Ray
     # detects the loss.
     placement = {} if secret is None else leader_placement({}, HEAD_RESOURCE, None)
-    return start_actor(ControllerActor, CONTROLLER_NAME, config, deployment_id, secret, placement=placement | options)
+    return start_actor(
+        ControllerActor, CONTROLLER_NAME, config, deployment_id, secret, tuple(users), placement=placement | options
+    )
 
 
 def ask_controller(controller: Any, method: str, *args: object, **kwargs: object) -> Any:

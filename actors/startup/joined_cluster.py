@@ -61,6 +61,10 @@ from raylog.version import RELEASE
 if TYPE_CHECKING:
     from raylog.gateway.leaders.zone_traffic import ZoneBytes
 
+ALREADY_RUNNING = (
+    "Raylog is already running on this Ray cluster: inspect it with 'raylog status --address', or stop it with "
+    "'raylog stop --address'."
+)
 _POLL_S = 0.2
 _CONNECT_S_MAX = 5.0
 _GCS_S_MAX = 10.0
@@ -149,7 +153,7 @@ class JoinedCluster:
         *,
         warn: Step | None = None,
     ) -> tuple[ClusterConfig, dict[str, HostPort]]:
-        """Start Raylog, wait until every node serves clients, and then store the SCRAM credentials in ``users``.
+        """Start Raylog with the SCRAM credentials in ``users``, and wait until every node serves clients.
 
         Returns the resolved configuration and each node's address. Raises AlreadyExistsError if Raylog is already
         running, InvalidError for bad input, CorruptError for damaged data, and RetryError on timeout.
@@ -166,7 +170,7 @@ class JoinedCluster:
         begin_in_thread(lambda: check_store(resolved), "store-check").result()  # the caller may run an event loop
         check()
         step("starting the controller, and gateways and leaders on every node")
-        controller = start_controller(resolved, is_alone=False)
+        controller = start_controller(resolved, users, is_alone=False)
         check_constructor = constructor_check(controller)
 
         def check_both() -> None:
@@ -179,11 +183,14 @@ class JoinedCluster:
             _warn_of_other_releases(controller, warn)  # such a node may be the only one with a leader's WAL
             raise
         _warn_of_other_releases(controller, warn)
-        if users:
-            ask_controller(controller, "alter_credentials", list(users))
         for warning in self._ray_warnings():
             warn(warning)
         return resolved, addresses
+
+    def store_users(self, users: Sequence[CredentialAlteration]) -> None:
+        """Store SCRAM credentials in the running deployment. Raises RetryError if its controller does not respond."""
+        self._status_when(lambda _: True)
+        ask_controller(self._controller(), "alter_credentials", list(users))
 
     def settings(self) -> ClusterConfig | None:
         """Return the running deployment's settings, or None if it is still starting."""
@@ -246,10 +253,7 @@ class JoinedCluster:
     def require_absent(self) -> None:
         """Raise AlreadyExistsError if Raylog is already running on this Ray cluster."""
         if self.is_deployed:
-            raise AlreadyExistsError(
-                "Raylog is already running on this Ray cluster: inspect it with 'raylog status --address', or stop "
-                "it with 'raylog stop --address'."
-            )
+            raise AlreadyExistsError(ALREADY_RUNNING)
 
     def wait_until_serving(self, config: ClusterConfig) -> None:
         """Wait until every node of the running deployment serves clients. Raises RetryError on timeout."""

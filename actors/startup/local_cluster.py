@@ -21,7 +21,6 @@ from raylog.actors.startup.deployment import (
     POLL_S,
     Check,
     Step,
-    ask_controller,
     check_store,
     clients_are_served,
     constructor_check,
@@ -89,7 +88,7 @@ class LocalCluster:
     def start(
         self, users: Sequence[CredentialAlteration], step: Step, check: Check
     ) -> tuple[ClusterConfig, dict[str, HostPort]]:
-        """Start Ray and all roles, wait until clients are served, and then store the SCRAM credentials in ``users``.
+        """Start Ray and all roles with the SCRAM credentials in ``users``, and wait until clients are served.
 
         Returns the resolved configuration, and a map from the node's name to its registered address.
 
@@ -113,10 +112,8 @@ class LocalCluster:
         _result(checked, check)
         check()
         step("starting the controller, the gateways and the leaders")
-        self._controller = self._while_ray_lives(lambda: start_controller(self.config, is_alone=True))
+        self._controller = self._while_ray_lives(lambda: start_controller(self.config, users, is_alone=True))
         status = self._wait_until_serving(binds[0], check)
-        if users:
-            self._while_ray_lives(lambda: ask_controller(self._controller, "alter_credentials", list(users)))
         return self.config, registered_addresses(status)
 
     def _start_ray(self, check: Check) -> None:

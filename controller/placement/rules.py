@@ -9,6 +9,7 @@ from raylog.controller.placement.node import Node
 from raylog.model.errors import InvalidError
 from raylog.model.ids import LeaderId
 from raylog.model.limits.controller import ControllerLimits
+from raylog.model.protections import AUTHENTICATION, Protections
 from raylog.model.settings.broker_config import BrokerConfig, effective, in_force, validate
 
 
@@ -21,7 +22,9 @@ class ClusterRules:
     leaders_per_class: int
     topic_partitions_max: int
     broker_configs: dict[str, str] = field(default_factory=dict)
-    """The broker settings from the configuration file. Dynamic settings override them."""
+    """The broker settings from the configuration file, and the recorded ones that it omits. Dynamic settings override
+    them."""
+    protections: Protections = field(default_factory=Protections)
     nodes: tuple[Node, ...] = ()
     """The live nodes. Empty if nodes are not tracked, in which case leaders run anywhere."""
 
@@ -41,6 +44,13 @@ class ClusterRules:
 
     def merged_broker_configs(self, state: MetadataState) -> dict[str, str]:
         return in_force(self.broker_configs, state.broker_configs, state.own_broker_configs)
+
+    def is_locked(self, state: MetadataState) -> bool:
+        """Return whether the cluster must deny every client, because it requires authentication that no listener has.
+        This happens when the primary of a running standby cluster is secured."""
+        return bool(
+            (state.protections or frozenset()) & AUTHENTICATION and not self.protections.present & AUTHENTICATION
+        )
 
     def broker_config(self, state: MetadataState) -> BrokerConfig:
         return effective(self.merged_broker_configs(state))

@@ -133,7 +133,8 @@ _SETTINGS: Final = {
         typer.Option(
             metavar="FILE",
             help="Require clients to connect with TLS, and present this PEM certificate to them. The file must be at "
-            "the same path on every node. By default, connections are not encrypted.",
+            "the same path on every node. By default, connections are not encrypted. An empty value lets a cluster "
+            "that has used TLS start without it.",
         ),
     ],
     "tls_key": TlsKey,
@@ -141,15 +142,17 @@ _SETTINGS: Final = {
         str | None,
         typer.Option(
             metavar="FILE",
-            help="Require client certificates signed by a CA in this PEM file (mutual TLS). Needs --tls-certificate.",
+            help="Require client certificates signed by a CA in this PEM file (mutual TLS). Needs --tls-certificate. "
+            "An empty value lets a cluster that has required them start without them.",
         ),
     ],
     "sasl": Annotated[
-        bool,
+        bool | None,
         typer.Option(
-            "--sasl",
-            help="Require clients to authenticate with SASL, which is off by default. Set the environment variable "
-            "RAYLOG_ADMIN=NAME:PASSWORD to create the first user, who is a super user.",
+            "--sasl/--no-sasl",
+            help="Require clients to authenticate with SASL, which is off in a new cluster. Set the environment "
+            "variable RAYLOG_ADMIN=NAME:PASSWORD to create the first user, who is a super user. A cluster that has "
+            "required SASL, or a copy of one, starts without it only with --no-sasl.",
         ),
     ],
     "registry": Annotated[
@@ -210,10 +213,10 @@ def with_settings(command: Command) -> Command:
     The command's first argument receives their values as a dict of keyword arguments for ``cluster_config``.
     """
 
-    def chosen(sasl: bool, registry: bool, **others: object) -> dict[str, Any]:
-        return {**others, "sasl": sasl or None, "registry": registry or None}
+    def chosen(registry: bool, **others: object) -> dict[str, Any]:
+        return {**others, "registry": registry or None}
 
-    options = {name: (type_, False if name in ("sasl", "registry") else None) for name, type_ in _SETTINGS.items()}
+    options = {name: (type_, False if name == "registry" else None) for name, type_ in _SETTINGS.items()}
     return with_options(options, chosen)(command)
 
 

@@ -16,7 +16,7 @@ from raylog.cli.interrupts import InterruptedStartError, Interrupts
 from raylog.compiled import FINDER
 from raylog.model.config import ClusterConfig, HostPort
 from raylog.model.runtime.clock import SystemClock
-from raylog.model.security import OPEN, CredentialAlteration, ListenerSecurity, unverified_claims
+from raylog.model.security import OPEN, CredentialAlteration, ListenerSecurity
 from raylog.model.settings.listener_keys import LISTENERS
 from raylog.model.settings.listener_settings import listeners_of
 from raylog.model.settings.listeners import Listener
@@ -150,8 +150,6 @@ def announce(
         console.print(f"  relay    {escape(config.relay)}")
     for line in _listener_lines(config, nodes):
         console.print(f"  clients  {line}")
-    for complaint in unverified_claims(config.broker):
-        console.print(f"  [bold red]tokens[/bold red]   {complaint}")
     if config.metrics:
         console.print(f"  metrics  http://{config.metrics}/metrics")
     console.print(f"  logs     {config.run_dir}/logs")

@@ -29,19 +29,18 @@ class Protections:
     waived: frozenset[Protection] = frozenset()
     """Those that the configuration explicitly does without."""
 
-    @classmethod
-    def of(cls, listeners: Iterable[ListenerSecurity], waived: Iterable[Protection] = ()) -> Protections:
-        present = frozenset(
-            protection
-            for each in listeners
-            for protection, is_used in (
-                (Protection.SASL, each.sasl),
-                (Protection.CLIENT_CERTIFICATES, each.client_ca),
-                (Protection.TLS, each.certificate),
-            )
-            if is_used
+
+def present_in(listeners: Iterable[ListenerSecurity]) -> frozenset[Protection]:
+    return frozenset(
+        protection
+        for each in listeners
+        for protection, is_used in (
+            (Protection.SASL, each.sasl),
+            (Protection.CLIENT_CERTIFICATES, each.client_ca),
+            (Protection.TLS, each.certificate),
         )
-        return cls(present=present, waived=frozenset(waived))
+        if is_used
+    )
 
 
 def encode_protections(protections: Iterable[Protection]) -> str:

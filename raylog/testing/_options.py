@@ -7,6 +7,7 @@ from pathlib import Path
 from prometheus_client import CollectorRegistry
 
 from raylog.model.limits import Limits
+from raylog.model.protections import Protection
 from raylog.model.runtime.clock import Clock, Random, SystemClock, system_random
 from raylog.model.security import OPEN, ListenerSecurity
 
@@ -42,6 +43,8 @@ class ClusterOptions:
     registry: CollectorRegistry | None = None
     """Receives the metrics of all bucket requests."""
     security: ListenerSecurity = OPEN
+    waived: Sequence[Protection] = ()
+    """The protections that the bucket may have recorded, and that this cluster does without."""
     follow: str = ""
     has_schema_registry: bool = False
     """Whether the gateways open their sockets for schema registries, which the caller starts."""

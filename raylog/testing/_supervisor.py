@@ -33,7 +33,7 @@ from raylog.model.ids import LeaderId, TopicId
 from raylog.model.load import ProcessUsage
 from raylog.model.runtime.logs import role_logger
 from raylog.model.runtime.tasks import wait_and_discard
-from raylog.model.settings.listener_settings import named_listeners
+from raylog.model.settings.listener_settings import named_listeners, protections_of
 from raylog.protocol.handshake import ClusterSecret
 from raylog.protocol.relay.folder_files import FolderFiles
 from raylog.protocol.transport.node_listener import OtherNodes
@@ -190,6 +190,7 @@ class Supervisor:
                 wal_urls=options.wal,
                 leaders_per_class=options.leaders_per_class,
                 broker_configs=options.broker_configs,
+                protections=protections_of(options.broker_configs, options.security, options.waived),
             ),
             ports=Ports(launcher=self, leader_ender=self, past=self, open_primary=self._open_primary),
             store=self._store,

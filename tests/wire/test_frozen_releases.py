@@ -12,6 +12,7 @@ from raylog.cli.main import run
 from raylog.deletion.past import collect_bucket
 from raylog.model.features import METADATA_VERSION
 from raylog.model.limits.leader import CompactionLimits
+from raylog.model.protections import Protection
 from raylog.model.runtime.clock import SystemClock, system_random
 from raylog.model.runtime.logs import role_logger
 from raylog.model.security import ListenerSecurity
@@ -55,6 +56,7 @@ class Frozen:
 
     @contextmanager
     def serve(self, name, **options):
+        options |= {"waived": [Protection.SASL]}  # the archives have users
         options |= cluster_options(self.folder / name, self.version)
         with running(self.folder / name, limits=LIMITS, has_schema_registry=True, **options) as cluster:
             cluster.client = Client(cluster.bootstrap)

@@ -1,4 +1,4 @@
-"""A standby, a branch or a backup deletes no record that the original cluster's configuration file keeps."""
+"""A later start, a standby, a branch or a backup deletes no record that the original configuration file keeps."""
 
 import time
 
@@ -37,6 +37,11 @@ def watermarks(cluster, topic):
         consumer.close()
 
 
+def await_retention(cluster):
+    create_old_topic(cluster, "short", {"retention.ms": str(DAY_MS), "cleanup.policy": "delete"})
+    until(lambda: watermarks(cluster, "short") == (10, 10), "retention has run")
+
+
 def setting(cluster, name):
     return done(cluster, "describe_configs", [ConfigResource("topic", "ledger")])[0][name].value
 
@@ -48,7 +53,7 @@ def start(make_cluster, tmp_path, monkeypatch):
     def start(name, in_file, *, is_earlier=False, **options):
         with monkeypatch.context() as patch:
             if is_earlier:  # as before metadata version 13
-                patch.setattr("raylog.controller.controller.record_retention_defaults", lambda _: None)
+                patch.setattr("raylog.controller.controller.record_configuration", lambda *_: None)
             return make_cluster(
                 tmp_path / name, default_wal="object", leaders_per_class=1, broker_configs=CHECKS | in_file, **options
             )
@@ -83,8 +88,7 @@ def test_a_copy_deletes_no_record_that_the_original_keeps(start, tmp_path, kind,
         assert run(commands[kind]) == 0
         copy = start("copy", {}, store_url=url, seed=2)
 
-    create_old_topic(copy, "new")
-    until(lambda: watermarks(copy, "new") == (10, 10), "retention has run, with the copy's own defaults")
+    await_retention(copy)
     assert watermarks(copy, "ledger") == (0, 10)
 
 
@@ -107,9 +111,14 @@ def test_a_standby_does_not_compact_a_topic_that_the_primary_does_not_compact(st
     assert setting(start_standby(start, primary, {"log.cleanup.policy": "compact"}), "cleanup.policy") == "delete"
 
 
-def test_a_cluster_that_restarts_with_a_shorter_retention_applies_it(start):
-    cluster = start("cluster", FOR_EVER)
+@pytest.mark.parametrize("is_earlier", [False, True])
+def test_only_an_explicit_setting_shortens_the_retention(start, is_earlier):
+    cluster = start("cluster", FOR_EVER, is_earlier=is_earlier)
     create_old_topic(cluster, "ledger")
     cluster.stop()
-    restarted = start("cluster", {}, seed=2)
+    forgetful = start("cluster", {}, seed=2)
+    await_retention(forgetful)
+    assert watermarks(forgetful, "ledger") == (0, 10)
+    forgetful.stop()
+    restarted = start("cluster", {"log.retention.hours": "168"}, seed=3)
     assert_eventually(lambda: watermarks(restarted, "ledger") == (10, 10), "the old records are deleted")

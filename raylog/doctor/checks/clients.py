@@ -7,7 +7,6 @@ from raylog.doctor.facts import ClusterFacts, Group, Waiting
 from raylog.doctor.findings import Finding, Severity, age, checks, count, quoted, size, some
 from raylog.doctor.producer_advice import advice, library_of
 from raylog.model.load import Producer
-from raylog.model.security import unverified_claims
 from raylog.model.text.hosts import is_loopback
 
 _LATE_S: Final = 600
@@ -215,18 +214,6 @@ def passwords_in_the_clear(cluster: ClusterFacts) -> Iterator[Finding]:
             evidence=f"The cluster advertises {exposed[0]}, which does not use TLS.",
             advice="Switch clients to SCRAM-SHA-512, or enable TLS:",
             command=f"{cluster.start} --sasl --tls-certificate FILE …",
-        )
-
-
-@checks(ClusterFacts)
-def tokens_that_are_for_others(cluster: ClusterFacts) -> Iterator[Finding]:
-    for complaint in unverified_claims(cluster.broker_settings):
-        evidence, advice = complaint.split(": ", 1)
-        yield Finding(
-            severity=Severity.WARNING,
-            what="Clients can authenticate with tokens that the identity provider issued for other services.",
-            evidence=f"{evidence}.",
-            advice=f"In the [broker] table of the configuration file, {advice}",
         )
 
 

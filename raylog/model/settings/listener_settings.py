@@ -5,7 +5,7 @@ protected when it is not.
 """
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from ipaddress import IPv4Network, IPv6Network, ip_network
 from itertools import combinations
@@ -13,6 +13,7 @@ from typing import Final
 
 from raylog.model.config import ClusterConfig, HostPort
 from raylog.model.errors import InvalidError
+from raylog.model.protections import Protection, Protections, present_in
 from raylog.model.security import KEYS_URL, OPEN, SCRAM_DIGESTS, ListenerSecurity
 from raylog.model.settings import listener_keys as keys
 from raylog.model.settings.listener_keys import ADVERTISED, CONTROLLER_NAMES, LISTENERS, PROTOCOL_MAP
@@ -31,6 +32,19 @@ def listeners_of(config: ClusterConfig) -> tuple[Listener, ...]:
     security settings are invalid."""
     security = config.security
     return named_listeners(config.broker, security) or (Listener.sole(HostPort.parse(config.listen), security),)
+
+
+def protections_of(
+    settings: Mapping[str, str], defaults: ListenerSecurity, waived: Iterable[Protection] = ()
+) -> Protections:
+    """Return the protections of a cluster with these broker settings and cluster-wide security settings. The
+    ``listeners`` setting names each listener's protocol, and thereby waives what the protocols lack."""
+    named = named_listeners(settings, defaults)
+    present = present_in([each.security for each in named] or [defaults])
+    explicit = {*waived, *((Protection.SASL, Protection.TLS) if named else ())}
+    if Protection.TLS in explicit - present or any(name.endswith(keys.CLIENT_AUTH) for name in settings):
+        explicit.add(Protection.CLIENT_CERTIFICATES)
+    return Protections(present=present, waived=frozenset(explicit))
 
 
 def bind_addresses(config: ClusterConfig) -> list[HostPort]:

@@ -25,6 +25,9 @@ class Running:
     def settings(self) -> ClusterConfig:
         return self.config
 
+    def store_users(self, users: list) -> None:
+        self.users = users
+
     def require_absent(self) -> None:
         raise AlreadyExistsError("Raylog runs.")
 
@@ -74,3 +77,33 @@ def test_a_setting_that_needs_a_restart_is_reported_and_blocks_other_changes_by_
 def test_unchanged_settings_report_that_raylog_is_already_running(running: Running) -> None:
     assert "Raylog runs." in _start("--leaders", "2")
     assert _start("--if-not-running", "--leaders", "2").startswith("0")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("in_file", "named"),
+    [
+        ("sasl = true", "sasl"),
+        ('listen = "127.0.0.1:9092"', "listen"),
+        ('[broker]\nlisteners = "SASL_PLAINTEXT://:9092"\n"super.users" = "User:ops"', "listeners, super.users"),
+    ],
+)
+def test_a_security_setting_is_never_skipped(running: Running, tmp_path: Path, in_file: str, named: str) -> None:
+    before = running.config
+    (file := tmp_path / "raylog.toml").write_text(in_file)
+    said = _start("--if-not-running", "--config", str(file), "--leaders", "3")
+    assert said.startswith("1") and f"security settings need a restart: {named}." in said
+    assert running.config == before
+
+
+@pytest.mark.long
+def test_turning_off_what_is_off_changes_nothing(running: Running) -> None:
+    assert "need a restart" not in _start("--if-not-running", "--no-sasl", "--tls-certificate", "")
+
+
+@pytest.mark.long
+def test_the_administrator_is_stored_in_a_running_cluster(running: Running, monkeypatch: pytest.MonkeyPatch) -> None:
+    running.config = running.config.with_value("sasl", True)
+    monkeypatch.setenv("RAYLOG_ADMIN", "admin:secret")
+    assert _start("--if-not-running").startswith("0")
+    assert {each.user for each in running.users} == {"admin"}

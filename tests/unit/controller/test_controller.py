@@ -18,7 +18,7 @@ from raylog.model.errors import FencedError, InvalidError, RefusedDeploymentErro
 from raylog.model.limits import Limits
 from raylog.model.limits.controller import ControllerLimits
 from raylog.model.runtime.clock import SystemClock
-from raylog.model.security import AUDIENCE, ISSUER, KEYS_URL, UNVERIFIED_AUDIENCE
+from raylog.model.security import AUDIENCE, ISSUER, KEYS_URL, UNVERIFIED_AUDIENCE, user_credentials
 from tests.unit.controller.conftest import full_list
 
 GROUPS = "__consumer_offsets"
@@ -245,16 +245,23 @@ async def test_a_second_cluster_on_the_bucket_is_refused_when_the_first_keeps_ta
     assert set((await (await cluster.start((), deployment_id=first)).watch_routes(0)).topics) == {GROUPS, "orders"}
 
 
-async def test_an_unverified_token_audience_needs_an_opt_in_on_a_new_cluster_and_warns_on_an_existing_one(
-    cluster, caplog
-):
+async def test_an_unverified_token_audience_needs_an_opt_in_at_every_start(cluster):
     tokens = {KEYS_URL: "https://idp/keys", ISSUER: "https://idp"}
     with pytest.raises(RefusedDeploymentError, match=rf"{AUDIENCE} is not set.*{UNVERIFIED_AUDIENCE} to true"):
         await cluster.start((), broker_configs=tokens)
     await cluster.start((), broker_configs=tokens | {UNVERIFIED_AUDIENCE: "true"})
-    assert "accepting tokens" not in caplog.text
-    await cluster.restart(broker_configs=tokens)
-    assert "accepting tokens" in caplog.text
+    with pytest.raises(RefusedDeploymentError, match=f"{AUDIENCE} is not set"):
+        await cluster.restart(broker_configs=tokens)
+
+
+async def test_a_new_deployment_stores_its_users_with_its_first_slot_and_a_restart_does_not(cluster):
+    first, changed = (user_credentials("admin", password) for password in ("first", "changed"))
+    controller = await cluster.start((), users=first)
+    assert set((await controller.watch_routes(0)).scram_credentials.values()) == {each.credential for each in first}
+    await controller.alter_credentials(changed)
+    await controller.close()
+    table = await (await cluster.start((), users=first)).watch_routes(0)
+    assert set(table.scram_credentials.values()) == {each.credential for each in changed}
 
 
 async def test_a_node_keeps_its_broker_id_and_a_dead_one_is_retired(cluster):

@@ -20,7 +20,6 @@ from raylog.doctor.facts import (
 )
 from raylog.doctor.findings import registered
 from raylog.model.crossings import Cause
-from raylog.model.security import ISSUER, KEYS_URL, UNVERIFIED_AUDIENCE
 from raylog.model.small_batches import SmallBatches
 from raylog.storage.mounts import NetworkMount
 from raylog.storage.stores.bucket_settings import BucketSettings, LifecycleRule
@@ -253,14 +252,6 @@ CASES: list[tuple[str, Any, str, Any]] = [
     ("nobody-has-to-log-in", access(is_encrypted=True), "This listener does not require", access(mechanism="PLAIN")),
     ("nobody-has-to-log-in", access("kafka-1"), "kafka-1:9092", access(has_certificate=True)),
     ("passwords-in-the-clear", access(mechanism="PLAIN"), "unencrypted", access(mechanism="SCRAM-SHA-512")),
-    (
-        "tokens-that-are-for-others",
-        ClusterFacts(broker_settings={KEYS_URL: "https://idp/keys", ISSUER: "https://idp"}),
-        "sasl.oauthbearer.expected.audience is not set",
-        ClusterFacts(
-            broker_settings={KEYS_URL: "https://idp/keys", ISSUER: "https://idp", UNVERIFIED_AUDIENCE: "true"}
-        ),
-    ),
     ("certificates-that-end", ending(10), "expires in 10 d", ending(25)),
     ("certificates-that-end", ending(-1), "has expired", ending(365)),
     ("clients-that-cross-zones", crossing(5 << 20, "a"), "5.0 MiB/s", crossing(5 << 20, "elsewhere")),
