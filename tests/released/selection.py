@@ -51,5 +51,12 @@ CHANGES: tuple[Change, ...] = (
         "A job's driver and workers run one release, so a pickled decoder may name any module.",
         {"test_evolution.py::test_workers_of_earlier_releases_can_load_only_a_read_by_name": "raylog.data.evolution"},
     ),
+    Change(
+        "A mistake that would open a cluster, or put a new one on the local disk, is refused.",
+        {
+            f"test_config_files.py::test_a_file_that_a_release_accepted_starts_with_a_warning[{case}": error
+            for case, error in (("store", "'store' is"), ("[catalog]", "does not belong under"))
+        },
+    ),
 )
 """Empty this list when you add a release. A listed test that passes, fails differently or is missing is an error."""

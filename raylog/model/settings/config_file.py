@@ -43,13 +43,11 @@ def read_config_file(path: Path) -> ConfigFile:
     what = f"The configuration file {path}"
     values = _read_kafkas(path, what) if ".properties" in path.name.lower() else _read_toml(path, what)
     rejections: list[str] = []
-    warnings: list[str] = []
     accepted: dict[str, Any] = {}
     for name, value in values.items():
         if name in _TABLES and name != "scaling_policy_options" and isinstance(value, Mapping):  # any name is an option
             misplaced = list(_top_level_settings(name, value))
-            complaints = warnings if name == "catalog" else rejections  # a catalog accepts any property
-            complaints.extend(
+            rejections.extend(
                 f"'{each}' does not belong under [{name}]: move it above the first table." for each in misplaced
             )
             value = {key: each for key, each in value.items() if key not in misplaced}
@@ -74,7 +72,7 @@ def read_config_file(path: Path) -> ConfigFile:
     return ConfigFile(
         values=accepted,
         ignored=tuple(sorted(translation.ignored)),
-        warnings=(*warnings, *translation.warnings),
+        warnings=tuple(translation.warnings),
         has_authorizer=has_authorizer,
     )
 

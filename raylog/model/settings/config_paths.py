@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import Final, assert_never
 
 from raylog.model.config import ClusterConfig
+from raylog.model.errors import InvalidError
 from raylog.model.security import KEYS_URL
 from raylog.model.settings.listener_keys import FILES
 from raylog.model.text.paths import expand_home
@@ -17,14 +18,12 @@ _ZONE_FOLDER: Final = re.compile(r"(\Azones:\s*|,\s*)([^,]+)")
 
 
 def with_expanded_paths(config: ClusterConfig, warn: Callable[[str], None]) -> ClusterConfig:
-    """Return the configuration with ``~`` expanded. Raises InvalidError if that fails.
-
-    Calls ``warn`` if the path of a folder that Raylog would create is probably a mistake. Such a path is still used,
-    because an existing cluster may have its records there.
+    """Return the configuration with ``~`` expanded. Raises InvalidError if that fails, or if a new bucket's path is
+    the result of an unexpanded or empty variable. Calls ``warn`` for other paths that are probably mistakes.
     """
     return replace(
         config,
-        store=_folder("store", _store(config.store, warn), warn),
+        store=_folder("store", _store(config.store), warn),
         follow=_folder("follow", config.follow, warn),
         run_dir=_folder("run_dir", config.run_dir, warn),
         relay=expand_home(config.relay),
@@ -37,9 +36,12 @@ def with_expanded_paths(config: ClusterConfig, warn: Callable[[str], None]) -> C
     )
 
 
-def _store(url: str, warn: Callable[[str], None]) -> str:
-    if not (url := url.lstrip()):
-        warn("'store' is empty, so the current directory is the bucket: name a folder or a bucket's URL.")
+def _store(url: str) -> str:
+    """Keep a new cluster off the local disk if it was meant for a bucket. An existing cluster's folder stays usable."""
+    url = url.lstrip()
+    if (not url or url.startswith("$")) and not os.path.isdir(os.path.join(url.partition("?")[0], "metadata")):
+        cause = f"is {url}, but Raylog does not expand variables" if url else "is empty"
+        raise InvalidError(f"'store' {cause}: write a bucket's URL, or a folder such as ./raylog-data.")
     return url or "."
 
 

@@ -286,6 +286,9 @@ def test_a_cluster_in_a_folder_named_tilde_is_not_left_behind(toml: Load, capsys
 @pytest.mark.parametrize(
     ("text", "why"),
     [
+        ('store = " "', "'store' is empty"),
+        ('store = "$DATA/x"', "does not expand variables"),
+        ("[catalog]\nsasl = true", "'sasl' does not belong under [catalog]"),
         ('store = "~no-such-user/x"', "no home directory ~no-such-user"),
         ('listen = "PLAINTEXT://127.0.0.1:9092"', "'listen' must be one HOST:PORT"),
         ('metrics = "http://me:secret@127.0.0.1:9404"', "'metrics' must be one HOST:PORT"),
@@ -307,23 +310,25 @@ def test_a_toml_file_is_rejected_with_the_remedy(toml: Load, text: str, why: str
     assert why in message and "secret" not in message
 
 
+@pytest.mark.parametrize("folder", ["", "$DATA/x"])
+def test_an_existing_cluster_in_a_mistaken_folder_is_still_found(toml: Load, folder: str) -> None:
+    Path(folder, "metadata").mkdir(parents=True)
+    assert local_folder(toml(f'store = "{folder}"').store) == Path(folder).resolve()
+
+
 def test_a_registry_that_is_switched_off_keeps_its_port(toml: Load) -> None:
     assert not toml("registry = false\nregistry_port = 8082").registry
 
 
 @pytest.mark.parametrize(
-    ("text", "folder", "warning"),
+    ("text", "warning"),
     [
-        ('store = ""', ".", "'store' is empty"),
-        ('store = " "', ".", "'store' is empty"),
-        ('store = "$DATA/x"', "$DATA/x", "does not expand variables"),
-        ("[catalog]\nsasl = true", "raylog-data", "'sasl' does not belong under [catalog]"),
-        ("registry_port = 8082", "raylog-data", "registry_port has no effect without the registry"),
-        ('registry_listener = "A"', "raylog-data", "registry_listener has no effect without the registry"),
+        ("registry_port = 8082", "registry_port has no effect without the registry"),
+        ('registry_listener = "A"', "registry_listener has no effect without the registry"),
     ],
 )
-def test_a_file_that_a_release_accepted_starts_with_a_warning(toml: Load, capsys, text, folder, warning) -> None:
-    assert local_folder(toml(text).store) == Path(folder).resolve()
+def test_a_harmless_mistake_starts_with_a_warning(toml: Load, capsys, text, warning) -> None:
+    assert not toml(text).registry
     assert warning in capsys.readouterr().err
 
 
