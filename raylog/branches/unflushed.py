@@ -24,6 +24,7 @@ from raylog.model.errors import InvalidError, NotFoundError
 from raylog.model.ids import LeaderId, Lsn, TopicPartition
 from raylog.model.limits.leader import LeaderLimits
 from raylog.model.runtime.clock import Clock
+from raylog.partition.backfills import truncated
 from raylog.protocol.batches.batch import headers
 from raylog.storage.append_times import first_since
 from raylog.storage.common_moment import request_snapshot
@@ -31,7 +32,7 @@ from raylog.storage.data_object import IndexRow, SlotMeta
 from raylog.storage.in_parallel import in_parallel
 from raylog.storage.keys import leader_prefix, number_of
 from raylog.storage.log_replay import slot_of_log
-from raylog.storage.slot_events import Adopt, TakeOver
+from raylog.storage.slot_events import Adopt, BackfillChanged, SlotEvent, TakeOver
 from raylog.storage.slot_format import RECORD_BYTES
 from raylog.storage.store_clock import CLOCK_SKEW_MS
 from raylog.storage.stores.object_store import ObjectMeta, ObjectStore
@@ -134,10 +135,11 @@ class _Tail:
         fitting = {partition: rows for partition, rows in earlier.items() if self._continues_log(partition, rows[0])}
         self._lacks_batches |= len(fitting) < len(earlier)
         if not self.has_ended:
-            index, events = list(chain(*fitting.values())), list(meta.transactions.values())
+            index = list(chain(*fitting.values()))
+            events: list[SlotEvent] = [*meta.transactions.values(), *meta.backfills.values()]
             self._log.state.apply(slot, SlotMeta(index=index, producers=meta.producers, events=events))
         elif fitting:
-            await self._add_batches(slot, fitting)
+            await self._add_batches(slot, fitting, meta.backfills)
 
     def _adopt(self, slot: int, event: Adopt | TakeOver) -> None:
         assigned = self._source.metadata.partition(event.partition)
@@ -156,7 +158,12 @@ class _Tail:
         led = self._log.state.partitions.get(partition)
         return led is not None and led.core.log_end_offset == row.first_offset
 
-    async def _add_batches(self, slot: int, earlier: Mapping[TopicPartition, Sequence[IndexRow]]) -> None:
+    async def _add_batches(
+        self,
+        slot: int,
+        earlier: Mapping[TopicPartition, Sequence[IndexRow]],
+        backfills: Mapping[TopicPartition, BackfillChanged],
+    ) -> None:
         """Add part of a slot to the snapshot, when the slot has batches from both before and after the snapshot's time.
 
         ``earlier`` locates the batches from before. They are read and replayed one by one, because the slot's metadata
@@ -169,9 +176,10 @@ class _Tail:
             records = content[rows[0].position : rows[-1].position + rows[-1].size_bytes]
             buffer = WriteBuffer(LeaderLimits().plan_run_bytes_max)
             buffer.add(Lsn(0), partition, core.replay_batches(records, headers(records), now_ms=self._at_ms))
-            runs, producers, transactions = buffer.cut().partitions[partition]
+            runs, producers, transactions, _ = buffer.cut().partitions[partition]
             placed = [run._replace(position=run.position - RECORD_BYTES + rows[0].position) for run in runs]
-            core.slot_flushed(self._log.leader_id, slot, placed, producers, transactions)
+            backfill = truncated(backfills[partition], runs[-1].last_offset) if partition in backfills else None
+            core.slot_flushed(self._log.leader_id, slot, placed, producers, transactions, backfill)
 
 
 def _earlier(meta: SlotMeta, second: int) -> tuple[dict[TopicPartition, list[IndexRow]], bool]:

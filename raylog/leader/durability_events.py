@@ -114,7 +114,7 @@ class DurabilityEvents:
         for partition, settled in cut.partitions.items():
             hosted = self._changing(partition)
             assert hosted is not None, partition
-            hosted.core.slot_flushed(self._leader_id, slot, settled.rows, settled.producers, settled.transactions)
+            hosted.core.slot_flushed(self._leader_id, slot, *settled)
         self._recent_slots.keep(slot, cut)
         self._wal.flushed(cut.last_lsn)  # after indexing: it may expose records that only the index can locate
         for handed_over in cut.meta.handed_over:

@@ -11,7 +11,7 @@ the producers. Each table's ``row`` column identifies a partition by its positio
 In version 1, the head is only the list of partitions. Versions 2 and 3 (whose rows can point into uploads) lack the
 changes of released partitions and the WAL position. The oldest sufficient version from 4 on is written, because an
 older Raylog would misread the additions. Version 5 has index entries that supply the LogAppendTime for batches in an
-upload. Version 6 has the roots of index pages.
+upload. Version 6 has the roots of index pages, and version 7 has backfills.
 """
 
 import json
@@ -30,17 +30,20 @@ from raylog.leader_log.log_state import LedSnapshot, LogSnapshot, LogState
 from raylog.leader_log.releases import Release, ReleasesSnapshot
 from raylog.model.errors import CorruptError, NewerFormatError, reading
 from raylog.model.ids import LeaderId, TopicId, TopicPartition
+from raylog.partition.changes import BACKFILLS
 from raylog.partition.flushed_state import PartitionSnapshot
 from raylog.partition.offset_index import COLUMN_TYPES, STAMPED_UPLOAD, IndexEntry, IndexSnapshot
 from raylog.partition.outcomes import AbortedTransaction
 from raylog.partition.producer_state import ProducerBatch, ProducerSnapshot
 from raylog.partition.transactions import TransactionsSnapshot
 from raylog.storage.arrow_batch import BatchEncoder
+from raylog.storage.backfill_format import segments_from_json
 from raylog.storage.checkpoint import Checkpoint
 from raylog.storage.keys import checkpoint_key, leader_prefix
 from raylog.storage.slot_events import WalPosition, root_from_json
 
-VERSION: Final = 6
+VERSION: Final = 7
+_VERSION_WITHOUT_BACKFILLS: Final = 6
 _VERSION_WITHOUT_PAGES: Final = 5
 _VERSION_WITHOUT_STAMPS: Final = 4
 _VERSION_WITHOUT_RELEASES: Final = 1
@@ -96,7 +99,7 @@ class EncodedPartition(NamedTuple):
 def encode_partition(led: LedSnapshot) -> EncodedPartition:
     index = led.state.index
     return EncodedPartition(
-        _lowest_version(index),
+        _lowest_version(led.state),
         _JSON.encode(_head(led)).encode(),
         len(index.sources),
         _encode_index(index),
@@ -124,16 +127,20 @@ def join_checkpoint(partitions: Sequence[EncodedPartition], releases: ReleasesSn
     parts = (head, _index_stream(partitions), _producers_stream(partitions))
     sizes = [sum(map(len, part)) for part in parts]
     version = max((each.version for each in partitions), default=_VERSION_WITHOUT_STAMPS)
+    if any(BACKFILLS in (release.changes or ()) for _, release in releases.unconfirmed):
+        version = VERSION
     pieces = [_ENVELOPE.pack(_MAGIC, version, 0, *sizes)]
     for part, size in zip(parts, sizes, strict=True):
         pieces += [*part, bytes(-size % _ALIGNMENT)]
     return b"".join(pieces)
 
 
-def _lowest_version(index: IndexSnapshot) -> int:
-    if index.sealed:
+def _lowest_version(state: PartitionSnapshot) -> int:
+    if state.backfills:
         return VERSION
-    return _VERSION_WITHOUT_PAGES if STAMPED_UPLOAD in index.sources else _VERSION_WITHOUT_STAMPS
+    if state.index.sealed:
+        return _VERSION_WITHOUT_BACKFILLS
+    return _VERSION_WITHOUT_PAGES if STAMPED_UPLOAD in state.index.sources else _VERSION_WITHOUT_STAMPS
 
 
 def decode_checkpoint_state(data: bytes) -> LogSnapshot:
@@ -205,7 +212,9 @@ def _head(led: LedSnapshot) -> dict[str, object]:
         "leader_epochs": state.leader_epochs,
         "open_transactions": state.transactions.open,
         "aborted_transactions": state.transactions.aborted,
-    } | ({"sealed": state.index.sealed} if state.index.sealed else {})
+        **({"sealed": state.index.sealed} if state.index.sealed else {}),
+        **({BACKFILLS: state.backfills} if state.backfills else {}),
+    }
 
 
 def _led(
@@ -227,6 +236,7 @@ def _led(
                 aborted=tuple(AbortedTransaction(*found) for found in head["aborted_transactions"]),
             ),
             index=IndexSnapshot(columns=index.columns, sealed=root_from_json(head.get("sealed"))),
+            backfills=segments_from_json(head.get(BACKFILLS, ())),
         ),
     )
 

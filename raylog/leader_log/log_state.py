@@ -109,11 +109,11 @@ class LogState:
         """
         for event in meta.before_batches:
             self._apply_event(slot, event, handed)
-        producers, transactions = _by_partition(meta.producers), meta.transactions
+        producers, transactions, backfills = _by_partition(meta.producers), meta.transactions, meta.backfills
         for partition, rows in _by_partition(meta.index).items():
             if (led := self._behind(partition, slot)) is not None:
-                own = producers.get(partition, ())
-                led.core.replay_slot(self._leader_id, slot, rows, own, transactions.get(partition))
+                own = producers.get(partition, ()), transactions.get(partition), backfills.get(partition)
+                led.core.replay_slot(self._leader_id, slot, rows, *own)
         for event in meta.handed_over:
             self._hand_over(slot, event)
 

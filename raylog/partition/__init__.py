@@ -26,7 +26,8 @@ For background maintenance:
 
 - ``sealing``: which index rows move to pages in the bucket, and the layout of those pages.
 - ``producer_limit``: the bound on a leader's producer state.
-- ``retention``: how far the log start offset advances. ``kafka_segments`` protects a backfill's expired batches.
+- ``retention``: how far the log start offset advances.
+- ``backfills``: which expired batches it must keep, because Kafka would. ``kafka_segments`` finds them at their append.
 - ``cleaning``: when log compaction is due, and which records it keeps.
 - ``table_hold``: which records both must keep for an Iceberg table.
 - ``compaction``: plans for object compaction. ``compaction_runs`` finds the runs to rewrite, ``lifetime`` predicts how

@@ -14,7 +14,10 @@ from raylog.partition.offset_index import IndexEntry, OffsetIndex
 from raylog.partition.outcomes import AbortedTransaction
 from raylog.partition.producer_state import ProducerBatch, ProducerSnapshot
 from raylog.partition.transactions import TransactionsSnapshot
+from raylog.storage.backfill_format import segments_from_json
 
+BACKFILLS: Final = "backfills"
+"""The field that only a partition with backfills has, in its changes and in a checkpoint."""
 _ALL_ABORTED: Final = "aborted_transactions"
 _NEW_ABORTED: Final = "new_aborted_transactions"
 
@@ -30,6 +33,7 @@ def changes_since(state: FlushedState, handed_log_start_offset: int, handed_end_
     transactions = state.transactions.snapshot()
     # The whole list is the older format, and suffices until rows are sealed.
     name, since = (_NEW_ABORTED, handed_end_offset) if state.index.sealed else (_ALL_ABORTED, 0)
+    backfills = [list(segment) for segment in state.backfills.snapshot()]
     return {
         "log_start_offset": state.log_start_offset,
         "end_offset": state.end_offset,
@@ -47,6 +51,7 @@ def changes_since(state: FlushedState, handed_log_start_offset: int, handed_end_
         ],
         "open_transactions": [list(transaction) for transaction in transactions.open],
         name: [list(transaction) for transaction in transactions.aborted if transaction.last_offset >= since],
+        **({BACKFILLS: backfills} if backfills else {}),
     }
 
 
@@ -71,6 +76,7 @@ def with_changes(handed: PartitionSnapshot, changes: Changes) -> PartitionSnapsh
             aborted=_aborted(handed, changes),
         ),
         index=index.snapshot(),
+        backfills=segments_from_json(changes.get(BACKFILLS, ())),
     )
 
 

@@ -23,7 +23,7 @@ class CleaningConfig:
     """``delete.retention.ms``."""
     segment_bytes: int = 1 << 30
     """``segment.bytes``: the dirty part of the log becomes eligible for cleaning at this size. It also bounds the
-    new batches that retention keeps together."""
+    batches that retention keeps with a backfill."""
     segment_ms: int = 604_800_000
     """``segment.ms``: the dirty part also becomes eligible at this age. It bounds retention's delay too."""
 
@@ -61,6 +61,10 @@ class PartitionConfig:
     def reads_records(self) -> bool:
         """Whether an append must decode records, and not only headers."""
         return self.compacted or (not self.log_append_time and self.timestamp_before_max_ms != UNLIMITED)
+
+    def expired_before_ms(self, now_ms: int) -> int:
+        """Return the timestamp below which records have expired, or 0 without time retention."""
+        return max(0, now_ms - self.retention_ms) if self.deletable and self.retention_ms >= 0 else 0
 
 
 def partition_config(topic: TopicConfig, *, producer_id_expiration_ms: int) -> PartitionConfig:

@@ -9,13 +9,15 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 
 from raylog.model.errors import CorruptError
+from raylog.partition.backfills import Backfills
 from raylog.partition.leader_epochs import LeaderEpochs
 from raylog.partition.offset_index import SEGMENT, STAMPED_UPLOAD, UPLOAD, IndexEntry, IndexSnapshot, OffsetIndex
 from raylog.partition.outcomes import AbortedTransaction
 from raylog.partition.producer_state import ProducerSnapshot, ProducerStates
 from raylog.partition.transactions import Transactions, TransactionsSnapshot
+from raylog.storage.backfill_format import KafkaSegment
 from raylog.storage.data_object import IndexRow, ProducerRow
-from raylog.storage.slot_events import Clean, SealPart, SwapRow, TransactionsChanged, Unseal
+from raylog.storage.slot_events import BackfillChanged, Clean, SealPart, SwapRow, TransactionsChanged, Unseal
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -31,10 +33,12 @@ class PartitionSnapshot:
     """The producers, ordered from least to most recently active."""
     transactions: TransactionsSnapshot = field(default_factory=TransactionsSnapshot)
     index: IndexSnapshot = field(default_factory=IndexSnapshot)
+    backfills: tuple[KafkaSegment, ...] = ()
+    """The Kafka segments that hold backfilled batches, in offset order."""
 
 
 class FlushedState:
-    __slots__ = ("end_offset", "epochs", "index", "log_start_offset", "producers", "transactions")
+    __slots__ = ("backfills", "end_offset", "epochs", "index", "log_start_offset", "producers", "transactions")
 
     def __init__(self, snapshot: PartitionSnapshot, *, producers_max: int) -> None:
         self.log_start_offset = snapshot.log_start_offset
@@ -43,6 +47,7 @@ class FlushedState:
         self.producers = ProducerStates(producers_max, snapshot.producers)
         self.transactions = Transactions(snapshot.transactions)
         self.index = OffsetIndex(snapshot.index)
+        self.backfills = Backfills(snapshot.backfills)
 
     def apply(
         self,
@@ -51,8 +56,9 @@ class FlushedState:
         rows: Iterable[IndexRow],
         producers: Iterable[ProducerRow],
         transactions: TransactionsChanged | None = None,
+        backfill: BackfillChanged | None = None,
     ) -> None:
-        """Add a durable slot's batches to this partition's index, producer state and transaction state. Raises
+        """Add a durable slot's batches to this partition's index, producers, transactions and backfills. Raises
         CorruptError if their offsets do not continue from the previous slot."""
         begins_at = self.end_offset
         for row in rows:
@@ -68,6 +74,12 @@ class FlushedState:
             self.index.append(
                 (source, upload or slot, position, size_bytes, first_offset, last_offset, newest_ms, epoch, count)
             )
+            if backfill is None:
+                self.backfills.extend(first_offset, last_offset, newest_ms, size_bytes)
+        if backfill is not None:
+            for segment in backfill.segments:
+                self.backfills.record(segment, backfill.expired_before_ms)
+            self.backfills.trim(self.log_start_offset, self.end_offset)
         self.producers.record_rows(producers)
         if transactions is not None:
             self.producers.apply(transactions)
@@ -136,6 +148,7 @@ class FlushedState:
             producers=self.producers.snapshot(),
             transactions=self.transactions.snapshot(),
             index=self.index.snapshot(),
+            backfills=self.backfills.snapshot(),
         )
 
     def validate(self) -> None:
@@ -155,6 +168,7 @@ class FlushedState:
         self.epochs.trim(min(self.log_start_offset, self.end_offset))
         self.transactions.trim(self.log_start_offset)
         self.index.trim(self.log_start_offset)
+        self.backfills.trim(self.log_start_offset, self.end_offset)
 
 
 def _entries(segment: int, rows: Sequence[SwapRow]) -> Iterator[IndexEntry]:

@@ -1,51 +1,34 @@
-"""Tracks the log segments into which Kafka would divide a partition's batches, to protect new ones from retention.
+"""Divides a partition's new batches into the log segments that Kafka would form, and finds the backfilled ones.
 
-Kafka deletes a segment only when its newest record has expired, so a backfill's old records stay with its recent ones.
-Here, a batch stays while Kafka would keep its segment, but for at most an hour after its append. Nothing is stored, so
-only the batches that this leader process has appended are protected.
+A batch is *backfilled* if, at its append, it is older than an hour or than half of ``retention.ms``. Only segments with
+such batches are stored (``raylog.partition.backfills``). So after a restart or a move, the active segment may be
+unknown. It is then formed again from the retained log, like that of a new Kafka replica, once a backfill needs it.
 """
 
-import sys
-from array import array
-from bisect import bisect_right
 from typing import Final
 
+from raylog.partition.backfills import Backfills
 from raylog.partition.config import PartitionConfig
+from raylog.partition.offset_index import OffsetIndex
+from raylog.partition.tail import Tail
+from raylog.storage.backfill_format import BackfillStep, KafkaSegment
 
-_PROTECTION_MS: Final = 3_600_000
-_PERIOD_MS: Final = 60_000
-"""The appends of one period share the time of the first, so a protection ends up to this much earlier."""
-_SEGMENTS_MAX: Final = 64
-"""Beyond this number, each new segment replaces the last one. The first ones matter most, because they expire next."""
-
-
-class _Segment:
-    __slots__ = ("base_offset", "first_ms", "last_offset", "newest_ms", "size_bytes")
-
-    def __init__(self, base_offset: int, timestamp_ms: int) -> None:
-        self.base_offset = self.last_offset = base_offset
-        self.first_ms = self.newest_ms = timestamp_ms
-        self.size_bytes = 0
-
-    def has_expired(self, config: PartitionConfig, now_ms: int) -> bool:
-        return config.deletable and 0 <= config.retention_ms < now_ms - self.newest_ms
-
-    def protects(self, config: PartitionConfig, start_offset: int, now_ms: int) -> bool:
-        """Return whether the segment keeps batches from ``start_offset`` on. One that is longer than ``segment.ms``
-        does not, so that lowering that setting takes effect immediately."""
-        is_too_long = self.newest_ms - self.first_ms > config.cleaning.segment_ms
-        return self.last_offset >= start_offset and not is_too_long and not self.has_expired(config, now_ms)
+_LIVE_AGE_MS_MAX: Final = 3_600_000
 
 
 class KafkaSegments:
-    __slots__ = ("_period_end_ms", "_period_offsets", "_period_times_ms", "_segments")
+    __slots__ = ("_end_offset", "_first_ms", "_index", "_newest_ms", "_size_bytes", "_tail", "backfills")
 
-    def __init__(self) -> None:
-        self._segments: list[_Segment] = []
-        self._period_offsets: array[int] = array("q")
-        self._period_times_ms: array[int] = array("q")
-        """The offset and the time of each period's first append."""
-        self._period_end_ms = 0
+    def __init__(self, backfills: Backfills, index: OffsetIndex, tail: Tail) -> None:
+        self.backfills = backfills
+        """The segments with backfilled batches, including unflushed ones."""
+        self._index = index
+        self._tail = tail
+        # The active segment, which is known only if it ends where the log ends. It is empty if ``_first_ms`` is -1.
+        self._end_offset = 0
+        self._first_ms = -1
+        self._newest_ms = -1
+        self._size_bytes = 0
 
     def append(
         self,
@@ -56,50 +39,75 @@ class KafkaSegments:
         config: PartitionConfig,
         log_start_offset: int,
         now_ms: int,
-    ) -> None:
-        """Add a batch to the last segment. Like Kafka, start a new one if the batch would exceed ``segment.bytes`` or
-        ``segment.ms``, or if retention has deleted the whole log."""
-        if now_ms >= self._period_end_ms:
-            self._begin_period(base_offset, now_ms)
-        segment = self._segments[-1] if self._segments else None
+    ) -> BackfillStep | None:
+        """Add a batch that is not in the tail yet. Return its step, or None if it concerns no backfill."""
+        age_ms = now_ms - timestamp_ms
+        is_backfilled = age_ms > _LIVE_AGE_MS_MAX or (config.retention_ms >= 0 and 2 * age_ms > config.retention_ms)
+        before = self.backfills.open_at(base_offset)
+        if before is not None:
+            self._first_ms, self._newest_ms, self._size_bytes = before.first_ms, before.newest_ms, before.size_bytes
+        elif self._end_offset != base_offset:
+            if not is_backfilled:
+                return None
+            self._form_from_log(config)
+        if log_start_offset >= base_offset and self._newest_ms < config.expired_before_ms(now_ms):
+            self._first_ms = -1  # Kafka starts a new segment when retention deletes the whole log
+        is_new = self._add(timestamp_ms, size_bytes, config)
+        self._end_offset = last_offset + 1
+        if before is None and not is_backfilled:
+            return None
+        if before is None or is_new or before.last_backfilled_offset < log_start_offset:
+            segment = self._segment(base_offset, last_offset) if is_backfilled else None
+        elif is_backfilled == (before.last_backfilled_offset == before.last_offset):
+            return self.replay(base_offset, last_offset, timestamp_ms, size_bytes, None)
+        else:
+            last_backfilled_offset = last_offset if is_backfilled else before.last_backfilled_offset
+            segment = self._segment(before.first_backfilled_offset, last_backfilled_offset)
+        decision = BackfillStep(segment, True, config.expired_before_ms(now_ms))
+        return self.replay(base_offset, last_offset, timestamp_ms, size_bytes, decision)
+
+    def replay(
+        self, base_offset: int, last_offset: int, timestamp_ms: int, size_bytes: int, decision: BackfillStep | None
+    ) -> BackfillStep | None:
+        """Add a batch for which the decision is known, or which needs none. Return the same as ``append``."""
+        if decision is None:
+            segment = self.backfills.extend(base_offset, last_offset, timestamp_ms, size_bytes)
+            return None if segment is None else BackfillStep(segment)
+        if decision.segment is not None:
+            self.backfills.record(decision.segment, decision.expired_before_ms)
+        return decision
+
+    def _add(self, timestamp_ms: int, size_bytes: int, config: PartitionConfig) -> bool:
+        """Add batches to the active segment. Like Kafka, start a new one if they would exceed ``segment.bytes`` or
+        ``segment.ms``, and return whether that happened."""
         if (
-            segment is None
-            or segment.size_bytes + size_bytes > config.cleaning.segment_bytes
-            or timestamp_ms - segment.first_ms > config.cleaning.segment_ms
-            or (log_start_offset > segment.last_offset and segment.has_expired(config, now_ms))
+            self._first_ms < 0
+            or self._size_bytes + size_bytes > config.cleaning.segment_bytes
+            or timestamp_ms - self._first_ms > config.cleaning.segment_ms
         ):
-            self._make_room(config, log_start_offset, now_ms)
-            segment = _Segment(base_offset, timestamp_ms)
-            self._segments.append(segment)
-        segment.last_offset = last_offset
-        segment.size_bytes += size_bytes
-        if timestamp_ms > segment.newest_ms:
-            segment.newest_ms = timestamp_ms
+            self._first_ms, self._newest_ms, self._size_bytes = timestamp_ms, timestamp_ms, size_bytes
+            return True
+        self._size_bytes += size_bytes
+        if timestamp_ms > self._newest_ms:
+            self._newest_ms = timestamp_ms
+        return False
 
-    def protected_from(self, config: PartitionConfig, log_start_offset: int, now_ms: int) -> int:
-        """Return the first offset that time retention must keep although its batch may have expired, or a number above
-        all offsets. It is the base offset of a batch, and may be below the log start offset."""
-        recent_offset = self._recent_offset(now_ms)
-        for segment in self._segments:
-            if segment.protects(config, max(recent_offset, log_start_offset), now_ms):
-                return max(recent_offset, segment.base_offset)
-        return sys.maxsize
+    def _segment(self, first_backfilled_offset: int, last_backfilled_offset: int) -> KafkaSegment:
+        return KafkaSegment(
+            first_backfilled_offset,
+            last_backfilled_offset,
+            self._end_offset - 1,
+            self._first_ms,
+            self._newest_ms,
+            self._size_bytes,
+        )
 
-    def _recent_offset(self, now_ms: int) -> int:
-        """Return the first offset that was appended within the last hour, or a number above all offsets."""
-        period = bisect_right(self._period_times_ms, now_ms - _PROTECTION_MS)
-        return self._period_offsets[period] if period < len(self._period_offsets) else sys.maxsize
-
-    def _begin_period(self, offset: int, now_ms: int) -> None:
-        ended = bisect_right(self._period_times_ms, now_ms - _PROTECTION_MS)
-        del self._period_offsets[:ended]
-        del self._period_times_ms[:ended]
-        self._period_offsets.append(offset)
-        self._period_times_ms.append(now_ms)
-        self._period_end_ms = now_ms + _PERIOD_MS
-
-    def _make_room(self, config: PartitionConfig, log_start_offset: int, now_ms: int) -> None:
-        segments, start_offset = self._segments, max(self._recent_offset(now_ms), log_start_offset)
-        while segments and not segments[0].protects(config, start_offset, now_ms):
-            del segments[0]
-        del segments[_SEGMENTS_MAX - 1 :]
+    def _form_from_log(self, config: PartitionConfig) -> None:
+        """Find the active segment from the open index rows and the unflushed runs, each of which counts as a batch."""
+        self._first_ms = -1
+        for row in self._index.open_rows():
+            if row.record_count and row.max_timestamp_ms >= 0:
+                self._add(row.max_timestamp_ms, row.size_bytes, config)
+        for run in self._tail.runs():
+            if run.max_timestamp_ms > 0:
+                self._add(run.max_timestamp_ms, 0, config)

@@ -10,6 +10,7 @@ calling DeleteRecords, as Kafka Streams does on repartition topics. The lifetime
 so the estimate corrects itself if the calls stop.
 """
 
+import sys
 from dataclasses import dataclass
 from typing import Final
 
@@ -30,9 +31,12 @@ class Lifetime:
     """Records below this offset expire soon."""
 
 
-def predict_lifetime(index: IndexSnapshot, config: PartitionConfig, *, now_ms: int, soon_ms: int) -> Lifetime:
+def predict_lifetime(
+    index: IndexSnapshot, config: PartitionConfig, *, now_ms: int, soon_ms: int, protected_offset: int = sys.maxsize
+) -> Lifetime:
     """Predict how long a partition retains its records, and which of them will expire within ``soon_ms``. Object
-    compaction does not rewrite those. If ``soon_ms`` is 0, no record counts as expiring."""
+    compaction does not rewrite those. If ``soon_ms`` is 0, no record counts as expiring. From ``protected_offset``
+    on, a backfill keeps the records beyond that time."""
     _, _, _, sizes, first_offsets, last_offsets, timestamps, *_ = index.columns
     if not sizes:
         return Lifetime()
@@ -61,6 +65,7 @@ def predict_lifetime(index: IndexSnapshot, config: PartitionConfig, *, now_ms: i
             now_ms=now_ms + soon_ms,
             retention_ms=retention_ms,
             retention_bytes=retention_bytes,
+            protected_offset=protected_offset,
         )
     return Lifetime(
         duration_ms=max(1, duration_ms),

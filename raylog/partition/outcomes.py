@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 from kio.schema.errors import ErrorCode
 
 from raylog.model.runtime.buffers import Buffer
+from raylog.storage.backfill_format import BackfillStep
 
 NO_TIMESTAMP_MS: Final = -1
 NO_OFFSET: Final = -1
@@ -80,6 +81,8 @@ class PlacedBatch:
     """Set if the batch begins or ends a transaction in this partition."""
     needs_stamp: bool
     """The batch is in an upload, and its readers must write ``max_timestamp_ms`` into it as its LogAppendTime."""
+    backfill: BackfillStep | None
+    """Set if the batch is in a Kafka segment with backfilled batches, or is the first after one."""
 
     def __init__(
         self,
@@ -100,6 +103,7 @@ class PlacedBatch:
         position: int = 0,
         step: TransactionBegun | TransactionEnded | None = None,
         needs_stamp: bool = False,
+        backfill: BackfillStep | None = None,
     ) -> None:
         self.base_offset = base_offset
         self.last_offset = last_offset
@@ -118,6 +122,7 @@ class PlacedBatch:
         self.position = position
         self.step = step
         self.needs_stamp = needs_stamp
+        self.backfill = backfill
 
 
 @dataclass(slots=True, init=False)

@@ -13,7 +13,7 @@ This module maintains these rules:
 - Validation and append are one step, and a rejected append changes nothing.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from itertools import pairwise
 
@@ -22,6 +22,7 @@ from kio.schema.errors import ErrorCode
 from raylog.model.errors import CorruptError
 from raylog.model.ids import Changes, LeaderEpoch
 from raylog.model.runtime.buffers import Buffer
+from raylog.partition.backfills import Backfills
 from raylog.partition.changes import changes_since
 from raylog.partition.copied import CopiedBatch, marker_in
 from raylog.partition.outcomes import (
@@ -49,9 +50,10 @@ from raylog.protocol.batches.batch import (
 )
 from raylog.protocol.batches.gaps import empty_batches, with_bridges
 from raylog.protocol.batches.markers import EndMarker, encode_marker
+from raylog.storage.backfill_format import BackfillStep
 from raylog.storage.data_object import IndexRow, ProducerRow
 from raylog.storage.reference import Reference
-from raylog.storage.slot_events import Clean, SealPart, SwapRow, TransactionsChanged, Unseal
+from raylog.storage.slot_events import BackfillChanged, Clean, SealPart, SwapRow, TransactionsChanged, Unseal
 
 
 class Partition(PartitionView):
@@ -66,11 +68,14 @@ class Partition(PartitionView):
         rows: Sequence[IndexRow],
         producers: Sequence[ProducerRow],
         transactions: TransactionsChanged | None = None,
+        backfill: BackfillChanged | None = None,
     ) -> None:
-        """During recovery, apply a slot's index rows and producer and transaction changes to this partition. Raises
-        CorruptError if the rows leave an offset gap."""
+        """During recovery, apply a slot's index rows and its other changes to this partition. Raises CorruptError if
+        the rows leave an offset gap."""
         assert self._leader_epoch == NO_EPOCH and self._log_end_offset == self._flushed.end_offset
-        self._flushed.apply(leader_id, slot, rows, producers, transactions)
+        self._flushed.apply(leader_id, slot, rows, producers, transactions, backfill)
+        if backfills := self._flushed.backfills.snapshot():
+            self._segments.backfills = Backfills(backfills)
         for row in rows:
             self._epochs.assign(row.leader_epoch, row.first_offset)
         self._producers.record_rows(producers)
@@ -91,13 +96,18 @@ class Partition(PartitionView):
         self._transactions.trim(offset)
 
     def replay_batches(
-        self, records: Buffer, headers: Iterable[BatchHeader], *, now_ms: int
+        self,
+        records: Buffer,
+        headers: Iterable[BatchHeader],
+        *,
+        now_ms: int,
+        decisions: Mapping[int, BackfillStep] | None = None,
     ) -> tuple[PlacedBatch, ...]:
         """Apply batches from the WAL in order during recovery. They already have their offsets and leader epochs.
 
         Return the unflushed batches, which are durable and must go to the tail cache and the next slot. The WAL does
         not store append times, so ``now_ms`` is used, which makes producers expire late rather than early. Raises
-        CorruptError if the batches leave a gap.
+        CorruptError if the batches leave a gap. ``decisions`` are the stored decisions on backfills, by base offset.
 
         A batch from before the log's latest leader epoch is skipped. If it is not in the log, a fenced leader wrote it
         after its successor's recovery, and never acknowledged it.
@@ -119,7 +129,12 @@ class Partition(PartitionView):
             stamp = header.max_timestamp_ms if header.log_append_time else now_ms
             batch = (view[header.position : header.end],)
             marker = marker_in(view, header)
-            found.append(self._placed(header, batch, header.base_offset, header.leader_epoch, stamp, marker=marker))
+            placed = self._placed(header, batch, header.base_offset, header.leader_epoch, stamp, marker=marker)
+            decision = decisions.get(header.base_offset) if decisions else None
+            placed.backfill = self._segments.replay(
+                placed.base_offset, placed.last_offset, placed.max_timestamp_ms, placed.size_bytes, decision
+            )
+            found.append(placed)
         self._high_watermark = self._log_end_offset
         self._transactions.advance(self._high_watermark)
         return tuple(found)
@@ -253,11 +268,12 @@ class Partition(PartitionView):
         rows: Sequence[IndexRow],
         producers: Sequence[ProducerRow],
         transactions: TransactionsChanged | None = None,
+        backfill: BackfillChanged | None = None,
     ) -> None:
         """Record that the slot with the oldest unflushed batches is durable, so fetches can read them from the
         bucket."""
         assert not rows or rows[-1].last_offset < self._log_end_offset, rows[-1]
-        self._flushed.apply(leader_id, slot, rows, producers, transactions)
+        self._flushed.apply(leader_id, slot, rows, producers, transactions, backfill)
         self._tail.flushed(self._flushed.end_offset)
 
     def swap(self, segment: int, rows: Sequence[SwapRow]) -> bool:
@@ -325,6 +341,7 @@ class Partition(PartitionView):
         if offset > self.log_start_offset:
             self._epochs.trim(offset)
             self._transactions.trim(offset)
+            self._segments.backfills.trim(offset, self._log_end_offset)
             self._flushed.set_log_start(offset)
 
     def validate(self) -> None:
@@ -391,22 +408,21 @@ class Partition(PartitionView):
             if header.attributes & TRANSACTIONAL:
                 step = self.gate.wrote(producer_id, header.producer_epoch, base_offset)
         self._log_end_offset = last_offset + 1
-        self._tail.append(base_offset, last_offset, newest_ms, header.size_bytes)
-        if header.record_count and self._leader_epoch >= 0:  # a replayed batch's append time is unknown
-            self._segments.append(
-                base_offset,
-                last_offset,
-                newest_ms,
-                header.size_bytes,
-                self.config,
-                self.log_start_offset,
-                append_time_ms,
+        size_bytes, backfill = header.size_bytes, None
+        if self._leader_epoch >= 0:  # a replay has stored decisions instead
+            backfill = (
+                self._segments.append(
+                    base_offset, last_offset, newest_ms, size_bytes, self.config, self.log_start_offset, append_time_ms
+                )
+                if header.record_count
+                else self._segments.replay(base_offset, last_offset, newest_ms, size_bytes, None)
             )
+        self._tail.append(base_offset, last_offset, newest_ms, size_bytes)
         return PlacedBatch(
             base_offset,
             last_offset,
             parts,
-            header.size_bytes,
+            size_bytes,
             newest_ms,
             header.record_count,
             leader_epoch,
@@ -419,6 +435,8 @@ class Partition(PartitionView):
             upload,
             position,
             step,
+            False,
+            backfill,
         )
 
     def _skip_deleted(self) -> None:

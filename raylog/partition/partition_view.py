@@ -7,6 +7,7 @@ from typing import Final
 from kio.schema.errors import ErrorCode
 
 from raylog.model.ids import LeaderEpoch, TopicPartition
+from raylog.partition.backfills import Backfills
 from raylog.partition.config import PartitionConfig
 from raylog.partition.flushed_state import FlushedState, PartitionSnapshot
 from raylog.partition.kafka_segments import KafkaSegments
@@ -76,7 +77,7 @@ class PartitionView:
         self._producers = ProducerStates(config.producers_max, snapshot.producers)
         self._transactions = Transactions(snapshot.transactions)
         self._tail = Tail()
-        self._segments = KafkaSegments()
+        self._segments = KafkaSegments(Backfills(snapshot.backfills), self._flushed.index, self._tail)
         self.gate = TransactionGate(self._producers, self._transactions)
         self._leader_epoch = NO_EPOCH
         self._log_end_offset = snapshot.end_offset
@@ -284,8 +285,8 @@ class PartitionView:
         return held_from(self.index, self.table_offset, self.config.table_hold_bytes)
 
     def protected_from(self, now_ms: int) -> int:
-        """Return the first offset that time retention must keep, because its batch is new and Kafka would keep it."""
-        return self._segments.protected_from(self.config, self.log_start_offset, now_ms)
+        """Return the first offset that time retention must keep, because Kafka would keep this backfilled batch."""
+        return self._segments.backfills.protected_from(self.log_start_offset, self.config.expired_before_ms(now_ms))
 
     def retention_start(self, now_ms: int) -> int:
         """Return the offset to which the topic's retention settings would advance the log start offset, without

@@ -2,7 +2,7 @@
 
 - **Time** (``retention.ms``): rows are deleted as long as their newest record has expired. As in Kafka, an unexpired
   row protects all later rows, and a row without a timestamp does not expire. Deletion stops at
-  ``protected_offset``, also within a row (``raylog.partition.kafka_segments``).
+  ``protected_offset``, also within a row (``raylog.partition.backfills``).
 - **Size** (``retention.bytes``): rows are deleted as long as the remaining rows still total at least that size.
 
 Only the index is considered, so unflushed records do not count. Nothing at or above ``end_offset`` is deleted.

@@ -22,6 +22,7 @@ from raylog.model.errors import CorruptError, NewerFormatError
 from raylog.model.ids import LeaderEpoch, ProducerId, TopicId, TopicPartition
 from raylog.storage.arrow_batch import BatchEncoder
 from raylog.storage.slot_events import (
+    BackfillChanged,
     Clean,
     HandOver,
     Seal,
@@ -159,15 +160,19 @@ class SlotMeta:
     """At least the last five batches of each producer and partition in this slot, in append order."""
     events: Sequence[SlotEvent] = ()
     """The events, in the order of the log. ``before_batches`` take effect before the slot's batches, ``transactions``
-    with them, and ``handed_over`` after them."""
+    and ``backfills`` with them, and ``handed_over`` after them."""
 
     @property
     def before_batches(self) -> list[SlotEvent]:
-        return [event for event in self.events if not isinstance(event, HandOver | TransactionsChanged)]
+        return [each for each in self.events if not isinstance(each, HandOver | TransactionsChanged | BackfillChanged)]
 
     @property
     def transactions(self) -> dict[TopicPartition, TransactionsChanged]:
         return {event.partition: event for event in self.events if isinstance(event, TransactionsChanged)}
+
+    @property
+    def backfills(self) -> dict[TopicPartition, BackfillChanged]:
+        return {event.partition: event for event in self.events if isinstance(event, BackfillChanged)}
 
     @property
     def handed_over(self) -> list[HandOver]:

@@ -11,6 +11,7 @@ from uuid import UUID
 
 from raylog.model.errors import CorruptError, NewerFormatError
 from raylog.model.ids import Changes, TopicId, TopicPartition
+from raylog.storage.backfill_format import KafkaSegment, segments_from_json
 from raylog.storage.index_page import PageRef
 
 
@@ -241,6 +242,17 @@ class TransactionsChanged:
     """Aborted transactions, as (producer id, first offset, offset of the marker, last stable offset at the marker)."""
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BackfillChanged:
+    """The effect of this slot's batches on the partition's Kafka segments with backfilled batches. Without this event,
+    the batches extend the open segment, if there is one."""
+
+    partition: TopicPartition
+    segments: tuple[KafkaSegment, ...]
+    """The segments that have batches in this slot, as of its end."""
+    expired_before_ms: int
+
+
 SlotEvent = (
     Adopt
     | Release
@@ -255,6 +267,7 @@ SlotEvent = (
     | Seal
     | Unseal
     | TransactionsChanged
+    | BackfillChanged
 )
 
 _TYPES: dict[str, type[SlotEvent]] = {
@@ -271,6 +284,7 @@ _TYPES: dict[str, type[SlotEvent]] = {
     "seal": Seal,
     "unseal": Unseal,
     "transactions_changed": TransactionsChanged,
+    "backfill_changed": BackfillChanged,
 }
 _NAMES: dict[type[SlotEvent], str] = {cls: name for name, cls in _TYPES.items()}
 _FIELDS: dict[type[SlotEvent], tuple[str, ...]] = {cls: tuple(f.name for f in fields(cls)) for cls in _TYPES.values()}
@@ -325,6 +339,8 @@ def event_from_json(values: Mapping[str, Any]) -> SlotEvent:
         given["begun"] = tuple((a, b, c) for a, b, c in given["begun"])
         given["markers"] = tuple(Marker(*marker) for marker in given["markers"])
         given["aborted"] = tuple((a, b, c, d) for a, b, c, d in given["aborted"])
+    elif event_type is BackfillChanged:
+        given["segments"] = segments_from_json(given["segments"])
     return event_type(**given)
 
 

@@ -1,5 +1,6 @@
 """All golden files."""
 
+from tests.golden.backfills import BACKFILLS
 from tests.golden.branches import BRANCHES
 from tests.golden.consumer_groups import CONSUMER_GROUPS
 from tests.golden.erasure import ERASURE
@@ -17,6 +18,7 @@ from tests.golden.wal import FILE_WAL, ZONE_WAL
 GOLDEN = [
     *OBJECTS,
     *INDEX_PAGES,
+    *BACKFILLS,
     *BRANCHES,
     *FOLLOWERS,
     *IDENTITIES,

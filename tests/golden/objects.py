@@ -136,6 +136,7 @@ def plain(snapshot: LogSnapshot) -> list[Any]:
                 led.state.transactions,
                 [list(column) for column in led.state.index.columns],
                 led.state.index.sealed,
+                led.state.backfills,
             )
             for led in snapshot.partitions
         ),

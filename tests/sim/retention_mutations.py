@@ -8,6 +8,7 @@ from raylog.leader.maintenance import retention
 from raylog.leader.maintenance.dirty_rows import DirtyRows
 from raylog.leader.maintenance.retention import Retention
 from raylog.partition import kafka_segments, partition_view
+from raylog.partition.backfills import Backfills
 from raylog.partition.first_row import Cut, FirstRow
 from raylog.partition.retention import retained_from
 from tests.sim.detection.mutation import mutation
@@ -31,7 +32,6 @@ def retention_keeps_its_size() -> Iterator[None]:
 def retention_keeps_its_duration() -> Iterator[None]:
     with (
         _halved("retention_ms"),
-        patch.object(kafka_segments, "_PROTECTION_MS", 0),  # an unexpired segment would keep the records
         patch.object(retention, "_next_expiry_ms", lambda _: 0),  # the check of the work lists would end the run first
     ):
         yield
@@ -48,14 +48,14 @@ def slow_topics_expire_within_a_row() -> Iterator[None]:
 
 
 @mutation(anomaly="^early time retention", needs=_has_slow_phase)
-def backfills_stay_for_an_hour() -> Iterator[None]:
-    with patch.object(kafka_segments, "_PROTECTION_MS", 0):
+def backfills_are_stored() -> Iterator[None]:
+    with patch.object(Backfills, "snapshot", lambda _: ()):
         yield
 
 
 @mutation(anomaly="^late time retention", needs=_has_slow_phase)
-def backfills_go_after_an_hour() -> Iterator[None]:
-    with patch.object(kafka_segments, "_PROTECTION_MS", 2**50):
+def only_backfills_wait_for_their_segment() -> Iterator[None]:
+    with patch.object(kafka_segments, "_LIVE_AGE_MS_MAX", -(2**50)):
         yield
 
 

@@ -2,7 +2,9 @@
 
 The wall clocks jump by days between writes, because simulating the idle time would take too long. After each jump,
 every record that Kafka would have removed must disappear, and every record that the settings protect must remain.
-One more topic gets an expired record, which must stay at first, because Kafka would keep its segment.
+
+Most topics get the records of the skipped days as a backfill, which must stay exactly as long as its Kafka segment,
+through kills and moves. One gets only current records, each of which must leave when it expires.
 """
 
 import asyncio
@@ -42,7 +44,6 @@ class _Write(NamedTuple):
     offset: int
     record: Record
     size_bytes: int
-    acknowledged_ms: int
 
 
 async def run_slow_phase(cluster: SimCluster, world: World, client: Callable[[str], Client], rng: Random) -> None:
@@ -51,6 +52,7 @@ async def run_slow_phase(cluster: SimCluster, world: World, client: Callable[[st
         _SlowTopic(cluster, world, client(f"slow-{number}"), settings)
         for number, settings in enumerate(_drawn_settings(rng))
     ]
+    topics.append(_LiveTopic(cluster, world, client("live"), {"retention.ms": 14 * _DAY_MS}))
     backfill = _Backfill(cluster, world, client("backfill"), {"retention.ms": 365 * _DAY_MS})
     try:
         async with asyncio.timeout(_JUMP_S_MAX) as timeout:
@@ -100,6 +102,8 @@ class _SlowTopic:
         self._cleaning_ms = 0
         """The longest time for which the settings have allowed a record to stay dirty."""
         self._writes: list[_Write] = []
+        self._segmentations: list[list[list[int]]] = [[]]
+        """Each way in which Kafka could have divided the writes into segments, as their timestamps."""
 
     async def create(self) -> None:
         wal = {"raylog.wal": self._client.rng.choice(self._cluster.shape.wal_classes)}
@@ -108,10 +112,11 @@ class _SlowTopic:
     async def catch_up(self, days: int) -> bool:
         """Write the records of the last days, and return whether the log becomes what the settings require."""
         rng, clock = self._client.rng, self._world.clock
-        for hours in sorted(rng.sample(range(2, 24 * days, 2), rng.randint(0, 4)), reverse=True):
+        for hours in self._drawn_ages_hours(days):
             value = None if rng.random() < 0.2 else b"value"
             key, at_ms = b"%d" % rng.randrange(4), clock.wall_ms() - hours * _HOUR_MS
             await self._write(Record(key=key, value=value, timestamp_ms=at_ms))
+            self._segmentations = [new for old in self._segmentations for new in self._extended(old, at_ms)]
         if self._may_lower and rng.random() < 0.1:
             await self._halve_limits()
         until_s = clock.monotonic() + _REMOVAL_S_MAX
@@ -122,6 +127,24 @@ class _SlowTopic:
             await asyncio.sleep(0.7)
         return True
 
+    def _drawn_ages_hours(self, days: int) -> list[int]:
+        rng = self._client.rng
+        return sorted(rng.sample(range(2, 24 * days, 2), rng.randint(0, 4)), reverse=True)
+
+    def _extended(self, segments: list[list[int]], at_ms: int) -> Iterator[list[list[int]]]:
+        """Yield Kafka's segments after an append. If the last one had expired, retention may have rolled it first."""
+        settings, now_ms = effective(self._configs), self._world.clock.wall_ms() + SKEW_MS_MAX
+        fits = bool(segments) and at_ms - segments[-1][0] <= settings.segment_ms
+        if fits:
+            yield [*segments[:-1], [*segments[-1], at_ms]]
+        if not fits or (settings.deletable and 0 <= settings.retention_ms < now_ms - segments[-1][-1]):
+            yield [*segments, [at_ms]]
+
+    def _expiry_bases_ms(self, write: _Write) -> list[int]:
+        """Return the possible timestamps from which the record's retention counts: the newest of its segment."""
+        at_ms = write.record.timestamp_ms
+        return [segment[-1] for segments in self._segmentations for segment in segments if at_ms in segment]
+
     async def _write(self, record: Record) -> None:
         batch = encode_batch([record])
         while True:
@@ -131,7 +154,7 @@ class _SlowTopic:
                     await connection.answer(kafka.send_batch(connection, self._part, batch))
                 )
                 if error is ErrorCode.none:
-                    self._writes.append(_Write(offset, record, len(batch), self._world.clock.wall_ms()))
+                    self._writes.append(_Write(offset, record, len(batch)))
                     return
             await self._client.rest(0.3)
 
@@ -146,14 +169,14 @@ class _SlowTopic:
                 return
             await self._client.rest(0.3)
 
-    async def _read(self) -> dict[int, int]:
-        """Return the leader epochs of the readable records, by offset."""
-        position, offsets = 0, {}
+    async def _read(self) -> set[int]:
+        """Return the offsets of the readable records."""
+        position, offsets = 0, set[int]()
         while self._writes and position <= self._writes[-1].offset:
             before = position
             with suppress(Gone):
                 fetched = (await kafka.fetch(self._client, {self._part: position}))[self._part]
-                offsets |= {record.offset: record.leader_epoch for record in fetched.records}
+                offsets |= {record.offset for record in fetched.records}
                 position = max(position, fetched.next_offset)
                 if fetched.error is ErrorCode.offset_out_of_range:
                     position = max(position, (await kafka.list_offset(self._client, self._part, kafka.EARLIEST))[1])
@@ -161,13 +184,16 @@ class _SlowTopic:
                 await self._client.rest(0.3)
         return offsets
 
-    def _faults(self, offsets: dict[int, int]) -> Iterator[str]:
+    def _faults(self, offsets: set[int]) -> Iterator[str]:
         now_ms = self._world.clock.wall_ms()
         for number, write in enumerate(self._writes):
             later, days = self._writes[number + 1 :], (now_ms - write.record.timestamp_ms) // _DAY_MS
             if write.offset not in offsets:
                 if not self._may_go(write, later, now_ms + SKEW_MS_MAX):
-                    yield f"lost write: {self._part}@{write.offset} is gone after {days} days"
+                    settings = effective(self._configs)
+                    has_expired = settings.deletable and 0 <= settings.retention_ms < now_ms - write.record.timestamp_ms
+                    fault = "early time retention" if has_expired else "lost write"
+                    yield f"{fault}: {self._part}@{write.offset} is gone after {days} days"
             elif rule := self._must_go(write, later, now_ms - _HOUR_MS):
                 yield f"late {rule}: {self._part}@{write.offset} is readable after {days} days"
 
@@ -175,7 +201,8 @@ class _SlowTopic:
         settings, age_ms = effective(self._configs), now_ms - write.record.timestamp_ms
         retries = later[-1].offset - write.offset - len(later) if later else 0
         later_bytes = sum(each.size_bytes for each in later) + retries * max(each.size_bytes for each in self._writes)
-        if settings.deletable and (0 <= settings.retention_ms < age_ms or 0 <= settings.retention_bytes <= later_bytes):
+        has_expired = 0 <= settings.retention_ms < now_ms - min(self._expiry_bases_ms(write))
+        if settings.deletable and (has_expired or 0 <= settings.retention_bytes <= later_bytes):
             return True
         is_replaced = any(each.record.key == write.record.key for each in later)
         is_old_tombstone = write.record.value is None and age_ms >= settings.delete_retention_ms
@@ -184,11 +211,7 @@ class _SlowTopic:
     def _must_go(self, write: _Write, later: list[_Write], now_ms: int) -> str | None:
         """Return the rule that has removed the record by now, if any."""
         settings, record = effective(self._configs), write.record
-        newest_ms = record.timestamp_ms
-        if write.acknowledged_ms > now_ms:  # within an hour of its append, a record may wait for its Kafka segment
-            times_ms = (each.record.timestamp_ms for each in (write, *later))
-            newest_ms = max(each for each in times_ms if each <= record.timestamp_ms + settings.segment_ms)
-        if settings.deletable and 0 <= settings.retention_ms < now_ms - newest_ms:
+        if settings.deletable and 0 <= settings.retention_ms < now_ms - max(self._expiry_bases_ms(write)):
             return "time retention"
         if settings.deletable and 0 <= settings.retention_bytes <= sum(each.size_bytes for each in later):
             return "size retention"
@@ -206,9 +229,17 @@ class _SlowTopic:
         return "tombstone removal" if record.value is None and is_past_horizon else None
 
 
+class _LiveTopic(_SlowTopic):
+    def _drawn_ages_hours(self, days: int) -> list[int]:
+        return [0]
+
+    def _expiry_bases_ms(self, write: _Write) -> list[int]:
+        return [write.record.timestamp_ms]
+
+
 class _Backfill(_SlowTopic):
     async def load(self) -> None:
-        """Write an expired record, and check that it stays unless the partition's leader epoch changes.
+        """Write an expired record, and check that it stays.
 
         It follows a new record, so no retention check can find the whole segment expired. That one is then deleted.
         """
@@ -216,14 +247,12 @@ class _Backfill(_SlowTopic):
         new = Record(key=None, value=b"new", timestamp_ms=now_ms)
         await self._write(new)
         await self._write(Record(key=None, value=b"expired", timestamp_ms=now_ms - 400 * _DAY_MS))
-        first_epoch, offset = min((await self._read()).values()), self._writes[-1].offset
+        offset = self._writes[-1].offset
         while not await self._delete_before(offset):
             await self._client.rest(0.3)
         await asyncio.sleep(_CHECKS_S)
-        await self._write(new)
-        epochs = await self._read()
-        if offset not in epochs and epochs[self._writes[-1].offset] == first_epoch:
-            self._world.odd(f"early time retention: {self._part}@{offset} is gone within an hour of its append")
+        if offset not in await self._read():
+            self._world.odd(f"early time retention: {self._part}@{offset} is gone before its segment has expired")
 
     async def _delete_before(self, offset: int) -> bool:
         with suppress(Gone):

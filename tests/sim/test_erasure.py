@@ -19,7 +19,7 @@ from raylog.leader_log.row_location import object_key
 from raylog.model.limits import Limits
 from raylog.model.limits.leader import CompactionLimits, IndexLimits, LeaderLimits
 from raylog.model.limits.storage import GarbageLimits, LogLimits
-from raylog.partition import compaction, kafka_segments
+from raylog.partition import compaction
 from raylog.protocol.batches.records import Record, encode_batch
 from raylog.storage.erasure_objects import read_status
 from raylog.storage.key_set import KeySet
@@ -136,8 +136,6 @@ def run(monkeypatch):
 
         put = SegmentWriter.put
         patches.setattr(SegmentWriter, "put", counted)
-        patches.setattr(kafka_segments, "_PROTECTION_MS", 1000 * HOUR_S)
-        patches.setattr(kafka_segments, "_PERIOD_MS", 1000 * HOUR_S // 60)
         patches.setattr(sim_cluster, "_MEMORY_CHECK_S", 3600)
         with logging_to(site.trace):
             try:

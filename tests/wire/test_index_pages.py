@@ -20,7 +20,6 @@ from raylog.export.exporter import Exporter
 from raylog.model.limits.leader import CompactionLimits, IndexLimits, LeaderLimits
 from raylog.model.limits.storage import GarbageLimits, LogLimits
 from raylog.model.runtime.logs import role_logger
-from raylog.partition import kafka_segments
 from raylog.storage.keys import SEGMENTS_PREFIX, segment_key
 from tests.harness.cluster import PATIENCE_S
 from tests.harness.load import assert_eventually, until
@@ -48,7 +47,7 @@ class Ledger:
     def __init__(self, cluster):
         self.cluster, self.store = cluster, cluster._running._store
         self.tools = {"clock": cluster.clock, "rng": Random(1)}
-        assert not cluster.create_topic(TOPIC, 1, {"retention.ms": "-1"}).error_code
+        assert not cluster.create_topic(TOPIC, 1, {"retention.ms": "-1", "segment.ms": "1"}).error_code
         self.written, self.aborted, self.timestamps = {}, set(), {}
         """The values and timestamps by offset, and the offsets of aborted records."""
         self.began_ms = cluster.clock.wall_ms() - 100 * HOUR_MS
@@ -235,8 +234,8 @@ def rows_of(ledger):
 
 @pytest.mark.long
 @pytest.mark.parametrize("is_restarted", [False, True])
-def test_retention_by_time_stops_at_the_first_unexpired_row_in_the_pages(ledger, is_restarted, monkeypatch):
-    """A restarted leader must verify the age of records whose objects are recent. The first one protects them."""
+def test_retention_by_time_stops_at_the_first_unexpired_row_in_the_pages(ledger, is_restarted):
+    """A restarted leader must verify the age of records whose objects are recent."""
     if is_restarted:
         ledger.cluster.kill_leader(ledger.cluster.leader_of(TOPIC, 0))
         ledger.check(0)
@@ -245,8 +244,6 @@ def test_retention_by_time_stops_at_the_first_unexpired_row_in_the_pages(ledger,
     start = next(row.first_offset for row in rows if row.max_timestamp_ms >= old_ms)
     assert ledger.root.first_offset < start < ledger.root.last_offset
     ledger.configure("retention.ms", ledger.cluster.clock.wall_ms() - old_ms, lambda config: config.retention_ms > 0)
-    assert retain(ledger) == (start if is_restarted else 0)
-    monkeypatch.setattr(kafka_segments, "_PROTECTION_MS", 0)
     assert retain(ledger) == start
     ledger.maintain()
     assert retain(ledger) == start

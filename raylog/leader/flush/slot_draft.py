@@ -17,6 +17,7 @@ from typing import Final
 
 from raylog.model.ids import Lsn, TopicPartition
 from raylog.model.runtime.buffers import Buffer
+from raylog.partition.backfills import SlotBackfill
 from raylog.partition.outcomes import PlacedBatch
 from raylog.partition.producer_state import WINDOW_BATCHES
 from raylog.partition.transactions import SlotTransactions
@@ -126,7 +127,7 @@ class Run:
 class PartitionRuns:
     """The batches of one partition within a slot."""
 
-    __slots__ = ("content", "producers", "row_count", "runs", "size_bytes", "transactions")
+    __slots__ = ("backfill", "content", "producers", "row_count", "runs", "size_bytes", "transactions")
 
     def __init__(self) -> None:
         self.content = Content()
@@ -136,6 +137,7 @@ class PartitionRuns:
         self.producers: dict[int, list[PlacedBatch]] = {}
         self.transactions: SlotTransactions | None = None
         """The changes to the partition's transactions, or None if there are none."""
+        self.backfill: SlotBackfill | None = None
         self.row_count = 0
         """The number of metadata rows: one per run and one per remembered producer batch."""
 
@@ -171,6 +173,10 @@ class PartitionRuns:
             if self.transactions is None:
                 self.transactions = SlotTransactions()
             self.transactions.add(batch)
+        if batch.backfill is not None:
+            if self.backfill is None:
+                self.backfill = SlotBackfill()
+            self.backfill.add(batch.backfill)
         if batch.producer_id >= 0 and not batch.attributes & CONTROL:
             kept = self.producers.get(batch.producer_id)
             if kept is None:

@@ -21,6 +21,7 @@ from raylog.model.runtime.logs import RoleLogger, fields
 from raylog.model.runtime.tasks import wait_and_discard
 from raylog.protocol.batches.batch import headers
 from raylog.storage.append_times import NO_PARTITION
+from raylog.storage.backfill_format import BACKFILL_ENTRY
 from raylog.storage.wals.wal import Wal
 from raylog.storage.wals.wal_entry import WalEntry
 
@@ -171,6 +172,7 @@ def _by_partition(entries: Sequence[WalEntry]) -> _ReadBack:
     for entry in entries:
         contents[entry.partition].add(entry.parts)
     contents.pop(NO_PARTITION, None)
+    contents.pop(BACKFILL_ENTRY, None)
     return _ReadBack(
         bodies={partition: content.whole() for partition, content in contents.items()},
         size_bytes=sum(entry.size_bytes for entry in entries),

@@ -21,7 +21,7 @@ from raylog.model.runtime.buffers import Buffer
 from raylog.partition.outcomes import PlacedBatch
 from raylog.storage.data_object import IndexRow, ProducerRow, SlotMeta
 from raylog.storage.pacing.batch_window import SMALL_OBJECT_BYTES
-from raylog.storage.slot_events import SlotEvent, TransactionsChanged
+from raylog.storage.slot_events import BackfillChanged, SlotEvent, TransactionsChanged
 from raylog.storage.slot_format import RECORD_BYTES
 
 _NO_LIMIT: Final = 1 << 62
@@ -31,12 +31,13 @@ partitions, a slot has about as many rows as batches."""
 
 
 class SlotRows(NamedTuple):
-    """The metadata that a slot stores for one partition: offset index entries, producer state and transaction
-    changes."""
+    """The metadata that a slot stores for one partition: offset index entries, producer state, and the changes to
+    its transactions and backfills."""
 
     rows: list[IndexRow]
     producers: list[ProducerRow]
     transactions: TransactionsChanged | None = None
+    backfill: BackfillChanged | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -284,7 +285,7 @@ class WriteBuffer:
         producers: list[ProducerRow] = []
         body: list[Buffer] = []
         partitions: dict[TopicPartition, SlotRows] = {}
-        events = draft.events
+        events = list(draft.events)
         start = RECORD_BYTES
         # Sorted, so that a compaction job finds its range of partitions in one range of the slot.
         for partition, held in sorted(draft.partitions.items(), key=_slot_order):
@@ -293,8 +294,11 @@ class WriteBuffer:
             transactions = None
             if held.transactions is not None:
                 transactions = held.transactions.event(partition)
-                events = [*events, transactions]
-            partitions[partition] = _new_tuple(SlotRows, (rows, batches, transactions))
+                events.append(transactions)
+            backfill = None if held.backfill is None else held.backfill.event(partition)
+            if backfill is not None:
+                events.append(backfill)
+            partitions[partition] = _new_tuple(SlotRows, (rows, batches, transactions, backfill))
             index.extend(rows)
             marks += [run.marks for run in held.runs if run.marks]
             producers.extend(batches)

@@ -15,7 +15,7 @@ the next recovery finds those pieces in the log.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
 from functools import partial
@@ -41,6 +41,7 @@ from raylog.partition.outcomes import PlacedBatch
 from raylog.partition.partition import Partition
 from raylog.protocol.batches.batch import headers
 from raylog.storage.append_times import AS_BEFORE, NO_PARTITION, second_of
+from raylog.storage.backfill_format import BACKFILL_ENTRY, BackfillStep, decode_decisions
 from raylog.storage.data_object import SlotMeta, decode_meta, encode_meta
 from raylog.storage.fenced_log import FencedLog
 from raylog.storage.identity import ensure_identity
@@ -135,14 +136,7 @@ async def recover(
     if not has_written and state.partitions:
         await tail.begin()
     reader = HandoverReader(store)
-    now_ms = clock.wall_ms()
-    async for entry in wal.recover():
-        if entry.is_take_over:
-            await _replay_take_over(entry, log, state, tail, reader, retries)
-        elif entry.partition == NO_PARTITION:
-            tail.second = second_of(entry)
-        else:
-            await _replay_batches(entry, state, tail, now_ms)
+    await _replay_wal(wal, log, state, tail, reader, retries)
     for led in state.partitions.values():
         led.core.become_leader(LeaderEpoch(led.epoch_base + log.epoch))
     if wal.is_given_up and repair is not None:
@@ -295,7 +289,33 @@ class _Tail:
         self.rows += cut.meta.row_count
 
 
-async def _replay_batches(entry: WalEntry, state: LogState, tail: _Tail, now_ms: int) -> None:
+async def _replay_wal(
+    wal: Wal, log: FencedLog, state: LogState, tail: _Tail, reader: HandoverReader, retries: Retries
+) -> None:
+    now_ms, previous = retries.clock.wall_ms(), None
+    async for entry in wal.recover():
+        if entry.is_take_over:
+            await _replay_take_over(entry, log, state, tail, reader, retries)
+        elif entry.partition == NO_PARTITION:
+            tail.second = second_of(entry)
+        elif entry.partition != BACKFILL_ENTRY:
+            await _replay_batches(entry, _decisions_for(entry, previous), state, tail, now_ms)
+        previous = entry
+
+
+def _decisions_for(entry: WalEntry, previous: WalEntry | None) -> Mapping[int, BackfillStep] | None:
+    """Return the stored decisions on backfills for an entry's batches. An epoch may end between the two entries."""
+    if previous is None or previous.partition != BACKFILL_ENTRY:
+        return None
+    if (previous.epoch, previous.lsn + 1) != (entry.epoch, entry.lsn):
+        return None
+    with reading("The WAL"):
+        return decode_decisions(b"".join(previous.parts))
+
+
+async def _replay_batches(
+    entry: WalEntry, decisions: Mapping[int, BackfillStep] | None, state: LogState, tail: _Tail, now_ms: int
+) -> None:
     led = state.partitions.get(entry.partition)
     if led is None:
         # The partition was released or deleted after this entry was written. If the bucket has lost its adoption
@@ -308,7 +328,7 @@ async def _replay_batches(entry: WalEntry, state: LogState, tail: _Tail, now_ms:
         # A fenced writer took the partition over, unseen by its successor, which repeated the takeover with a lower
         # base. Both may have used the same leader epoch, so ``replay_batches`` cannot tell their batches apart.
         return
-    batches = led.core.replay_batches(records, found, now_ms=now_ms)
+    batches = led.core.replay_batches(records, found, now_ms=now_ms, decisions=decisions)
     if batches:
         await tail.add(entry.partition, batches)
 

@@ -38,6 +38,7 @@ class _Copy(NamedTuple):
     """None for a linked partition, to which retention does not apply."""
     held_below: int
     may_seal: bool
+    protected_offset: int
 
 
 class _Round(NamedTuple):
@@ -104,6 +105,7 @@ class CompactionPlanner:
         return scan.outcome
 
     async def _copy(self, partitions: Iterable[TopicPartition], copies: dict[TopicPartition, _Copy]) -> None:
+        soon_at_ms = self._clock.wall_ms() + int(1000 * self._limits.compaction.expiring_s)
         async for partition in yielding(partitions, self._clock):
             if partition in copies and not copies[partition].hosted.is_removed:
                 continue
@@ -113,7 +115,8 @@ class CompactionPlanner:
             hosted, held_below = self._partitions[partition], self._rewrites.held.get(partition, 0)
             config = None if hosted.is_linked else hosted.core.config
             may_seal = not held_below and self._sealer.may_seal(hosted)
-            copies[partition] = _Copy(hosted, hosted.core.index.snapshot(), config, held_below, may_seal)
+            protected = hosted.core.protected_from(soon_at_ms)
+            copies[partition] = _Copy(hosted, hosted.core.index.snapshot(), config, held_below, may_seal, protected)
 
     def _scan(
         self, this: _Round, backlog: Backlog, copies: Mapping[TopicPartition, _Copy], gone: Iterable[TopicPartition]
@@ -122,7 +125,9 @@ class CompactionPlanner:
         found = Candidates(
             {partition: copy.rows for partition, copy in copies.items()},
             {
-                partition: predict_lifetime(copy.rows, copy.config, now_ms=this.now_ms, soon_ms=soon_ms)
+                partition: predict_lifetime(
+                    copy.rows, copy.config, now_ms=this.now_ms, soon_ms=soon_ms, protected_offset=copy.protected_offset
+                )
                 for partition, copy in copies.items()
                 if copy.config is not None
             },

@@ -62,7 +62,7 @@ class RecordAges:
 
     - A row without a timestamp gets the object's time, as a Kafka segment without timestamps does.
     - If a row appears expired but its object is recent, the records are read to find their real maximum timestamp.
-      Backfilled old records are thus deleted, while records that only appeared old are kept.
+      Records that are really old are thus deleted, while records that only appeared old are kept.
 
     Only rows that existed when this leader opened the partition are checked. One HEAD request covers all earlier slots
     of a log, or all rows of a segment. With correct producer clocks, the only records read are short runs that

@@ -26,6 +26,7 @@ from raylog.partition.outcomes import Appended, AppendOutcome, PlacedBatch, Reje
 from raylog.protocol.batches.batch import BatchHeader
 from raylog.protocol.batches.markers import EndMarker
 from raylog.storage.append_times import tick
+from raylog.storage.backfill_format import BackfillStep, decisions_entry
 from raylog.storage.reference import URGENT, Reference
 from raylog.storage.slot_events import TakeOver
 from raylog.storage.store_clock import StoreClock
@@ -312,6 +313,9 @@ class Appender:
         if self._records_append_times and (second := batches[0].append_time_ms // 1000) != self._second:
             self._second, self.last_lsn = second, Lsn(self.last_lsn + 1)
             self._wal.append(tick(self.last_lsn, second))
+        if self._records_append_times and (decisions := _backfill_decisions(batches)) is not None:
+            self.last_lsn = Lsn(self.last_lsn + 1)
+            self._wal.append(decisions_entry(self.last_lsn, decisions))
         lsn = self.last_lsn = Lsn(self.last_lsn + 1)
         self._wal.append(WalEntry(lsn, hosted.core.partition, parts, size_bytes))
         self._keep(lsn, hosted, batches, size_bytes, self._second)
@@ -328,6 +332,16 @@ class Appender:
             self._cache.append(hosted.tail, batch.last_offset, batch.parts, batch.size_bytes)
         self.unflushed_bytes += size_bytes
         self._appended_bytes += size_bytes
+
+
+def _backfill_decisions(batches: tuple[PlacedBatch, ...]) -> dict[int, BackfillStep] | None:
+    """Return the steps that the WAL must store, by base offset, or None if there are none."""
+    decisions = None
+    for batch in batches:
+        if batch.backfill is not None and batch.backfill.is_decision:
+            decisions = decisions or {}
+            decisions[batch.base_offset] = batch.backfill
+    return decisions
 
 
 def _all_parts(batches: tuple[PlacedBatch, ...]) -> tuple[Buffer, ...]:

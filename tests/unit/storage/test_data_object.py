@@ -33,7 +33,7 @@ from raylog.storage.slot_events import (
     event_from_json,
     event_to_json,
 )
-from tests.golden import index_pages
+from tests.golden import backfills, index_pages
 
 GOLDEN = Path(__file__).parents[2] / "golden" / "files" / "data-object-meta-v1.bin"
 ORDERS, CLICKS = UUID("01234567-89ab-4def-8123-456789abcdef"), UUID(int=2**128 - 1)
@@ -209,7 +209,7 @@ def test_a_damaged_or_newer_meta_is_refused_with_a_clear_error(damage, message):
 
 
 def test_every_event_round_trips():
-    events = [*EVERY_EVENT, *index_pages.META.events]
+    events = [*EVERY_EVENT, *index_pages.META.events, *backfills.EVENTS]
     assert {type(event) for event in events} == set(_TYPES.values())
     assert [event_from_json(json.loads(json.dumps(event_to_json(event)))) for event in events] == events
 
