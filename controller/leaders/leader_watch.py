@@ -63,6 +63,8 @@ class LeaderWatch(RoleWatch[LeaderId]):
         self._starts: dict[LeaderId, _Start] = {}
         self._called_at_s: dict[LeaderId, float] = {}
         """The boot time of each leader's last heartbeat. Unlike the watch's own times, no restart or pause moves it."""
+        self._confirmed_at_s: dict[LeaderId, float] = {}
+        """The same for the heartbeat before it."""
         self.away: Mapping[str, str] = {}
         """The start ids of unreachable nodes by name. No process can come up on them. Set by ``NodeKeeper``."""
 
@@ -74,19 +76,25 @@ class LeaderWatch(RoleWatch[LeaderId]):
 
     def record_heartbeat(self, leader_id: LeaderId, partition_count: int = 0) -> None:
         """Record a heartbeat: the leader has registered or started a poll."""
+        self._confirmed_at_s[leader_id] = self._called_at_s.get(leader_id, -math.inf)
         self._called_at_s[leader_id] = self._clock.boottime()
         if (start := self._starts.get(leader_id)) is not None and not start.is_replacement:
             del self._starts[leader_id]
         self.note_heartbeat(leader_id, partition_count * _PATIENCE_PER_PARTITION_S)
 
     def silence_s(self, leader_id: LeaderId) -> float:
-        """Return the time since the leader's last heartbeat, which is infinite if this controller has had none."""
-        return self._clock.boottime() - self._called_at_s.get(leader_id, -math.inf)
+        """Return the time since the leader is known to have had no overdue slot, which may be infinite.
+
+        The last heartbeat shows that only for the time of the one before it, because the leader may have been suspended
+        between checking its slots and sending it.
+        """
+        return self._clock.boottime() - self._confirmed_at_s.get(leader_id, -math.inf)
 
     def forget(self, key: LeaderId) -> None:
         super().forget(key)
         self._starts.pop(key, None)
         self._called_at_s.pop(key, None)
+        self._confirmed_at_s.pop(key, None)
         self._measured.discard(key)
 
     def mark_down(self, leader_id: LeaderId) -> None:

@@ -216,6 +216,14 @@ class FencedLog:
         self._start_puts()
         return await asyncio.shield(append.done)
 
+    def check_deadlines(self) -> None:
+        """Stop the writer and raise FencedError if a slot in flight has missed its deadline. The slot's timer does the
+        same, but does not count the time for which the machine was suspended."""
+        now_s = self._clock.boottime()
+        if any(now_s > append.by_s for append in self._in_flight):
+            self._end(error := self._deadline_error())
+            raise error
+
     async def check_not_fenced(self) -> None:
         """Raise FencedError if another writer took over the log before this call. An idle writer would not otherwise
         notice, and a busy one only when its PUTs end."""

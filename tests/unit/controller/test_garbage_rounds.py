@@ -119,8 +119,9 @@ async def test_a_long_round_does_not_delay_the_next(took_s, is_interrupted, paus
     assert clock.slept == [360, took_s, pause_s]
 
 
-@pytest.mark.parametrize(("leaders", "is_held"), [((1, 2), False), ((1,), True)])
+@pytest.mark.parametrize(("leaders", "is_held"), [((1, 2, 1, 2), False), ((1, 1), True), ((1, 2, 1), True)])
 async def test_uploads_do_not_age_while_a_leader_that_takes_them_is_down(cluster, leader_endpoint, leaders, is_held):
+    """A single heartbeat may be from a leader that was suspended just before sending it."""
     controller = await cluster.start((), default_wal="object", wal_urls={"file": "file:///wal", "object": "object:"})
     topics = [NewTopic(name="t", partitions=2), NewTopic(name="f", partitions=2, configs={"raylog.wal": "file"})]
     assert not any(result.error_code for result in await controller.create_topics(topics, timeout_ms=0))

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from random import Random
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from kio.schema.errors import ErrorCode
@@ -338,6 +339,27 @@ async def test_a_leader_whose_slot_is_late_gives_up_its_log(cluster: Any, kit: A
     cluster.store.release()
     await cluster.start()
     assert await read(cluster, await cluster.client(), kit) == [b"a"]
+
+
+@pytest.mark.parametrize("call", ["watch_assignment_changes", "register_leader"])
+async def test_a_leader_that_resumes_with_an_overdue_slot_sends_no_heartbeat(cluster: Any, kit: Any, call: str) -> None:
+    """The slot's timer has not counted the suspension, and a heartbeat would let the collector delete its uploads."""
+    cluster.limits = replace(cluster.limits, leader=replace(cluster.limits.leader, register_backoff_s_max=0.001))
+    client, controller = await cluster.lead(kit.assignment()), cluster.controller
+    (reference,) = await Gateway(cluster, kit).upload(kit.batch(b"a"))
+    cluster.store.shut()
+    client.send(kit.produce_request({0: reference}))
+    while not cluster.store.held:  # noqa: ASYNC110  (no event to wait for)
+        await asyncio.sleep(0)
+    leader, resumed_s = cluster.leaders.pop(), SystemClock().boottime() + HOUR_MS / 1000
+    with (
+        patch.object(SystemClock, "boottime", return_value=resumed_s),
+        patch.object(controller, call, side_effect=AssertionError("a heartbeat")),
+    ):
+        await (controller.lose_watchers() if call == "register_leader" else controller.assign(kit.assignment()))
+        with pytest.raises(FencedError, match="not written in time"):
+            await leader.closed
+    await leader.close()
 
 
 async def test_the_bucket_is_consistent_and_every_batch_is_verified(cluster: Any, kit: Any) -> None:
