@@ -8,7 +8,7 @@
 - The ACLs of the link's own user are not replicated.
 - Quotas other than byte rates are replicated only on request. Requests cost more CPU time here than in Kafka, and
   clients may share the address of a load balancer, so the source's values could throttle migrated clients.
-- Once any topic is promoted, removals are not replicated, because the old cluster is likely to be decommissioned.
+- Removals do not reach what has migrated (``removals``).
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -18,6 +18,7 @@ from typing import Any, Final, NamedTuple
 from kio.schema.errors import ErrorCode
 from kio.static.protocol import Payload
 
+from raylog.controller.links.removals import Removals
 from raylog.controller.metadata.records import AclsChanged, ClientQuotasSet, EntityQuotas, Record, SourceFollowed
 from raylog.controller.metadata.state import MetadataState
 from raylog.model.acls import EVERYTHING, USER_PREFIX, Acl, Operation, Pattern, Permission, Resource
@@ -122,22 +123,28 @@ class Decided(NamedTuple):
     """One sentence for each item that is not replicated."""
 
 
-def follow_rights(state: MetadataState, link: Link, seen: SourceRights) -> Decided:
+def follow_rights(state: MetadataState, link: Link, seen: SourceRights, moved: Collection[str] | None) -> Decided:
+    """Return the records that replicate the source's changes. ``moved`` names the groups that have migrated to this
+    cluster, and is None until their coordinators have reported."""
     before = state.followed.get(link.name, SourceFollowed(name=link.name))
     notes: list[str] = []
     records: list[Record] = []
     acls, quotas = before.acls, before.client_quotas
-    may_remove = not link.promoted
+    removals = Removals(state, link, moved)
     if seen.acls is not None:
         ours = dict.fromkeys(topic.name for topic in state.topics.values() if topic.is_of(link))
         others = state.topic_ids.keys() - set(ours)
         own = USER_PREFIX + link.settings.get("sasl.username", "")
         theirs = [acl for acl in seen.acls if acl.principal != own]
         acls = acls_here(theirs, set(before.acls), ours, {name for name in others if not name.startswith("__")}, notes)
-        records += _changed_acls(state, set(before.acls), set(acls), may_remove=may_remove)
+        acls = removals.with_spared(acls, before.acls)
+        records += _changed_acls(state, set(before.acls), set(acls))
     if seen.quotas is not None:
         known = _quotas_here(link, seen.quotas, notes)
-        records += _changed_quotas(state, {each.entity: each.quotas for each in quotas}, known, may_remove=may_remove)
+        for entity, values in quotas:
+            if values.keys() - known.get(entity, {}).keys() and removals.spares_quotas(entity):
+                known[entity] = values | known.get(entity, {})
+        records += _changed_quotas(state, {each.entity: each.quotas for each in quotas}, known)
         quotas = tuple(EntityQuotas(entity, values) for entity, values in sorted(known.items(), key=str))
     now = SourceFollowed(name=link.name, acls=acls, client_quotas=quotas)
     if now != before:
@@ -191,9 +198,9 @@ def _is_possible(acl: Acl) -> bool:
     return True
 
 
-def _changed_acls(state: MetadataState, before: set[Acl], now: set[Acl], *, may_remove: bool) -> list[Record]:
+def _changed_acls(state: MetadataState, before: set[Acl], now: set[Acl]) -> list[Record]:
     created = tuple(acl for acl in sorted(now - before) if acl not in state.acls)
-    deleted = tuple(acl for acl in sorted(before - now) if acl in state.acls) if may_remove else ()
+    deleted = tuple(acl for acl in sorted(before - now) if acl in state.acls)
     return [AclsChanged(created=created, deleted=deleted)] if created or deleted else []
 
 
@@ -225,8 +232,6 @@ def _changed_quotas(
     state: MetadataState,
     before: Mapping[Entity, Mapping[str, float]],
     now: Mapping[Entity, Mapping[str, float]],
-    *,
-    may_remove: bool,
 ) -> list[Record]:
     records: list[Record] = []
     for entity in sorted(before.keys() | now.keys(), key=str):
@@ -234,7 +239,7 @@ def _changed_quotas(
         known = state.client_quotas.get(entity)
         present = {} if known is None else dict(known.values)
         after = {**present, **{key: value for key, value in new.items() if old.get(key) != value}}
-        for key in old.keys() - new.keys() if may_remove else ():
+        for key in old.keys() - new.keys():
             after.pop(key, None)
         if after != present:
             records.append(ClientQuotasSet(entity=entity, quotas=after))

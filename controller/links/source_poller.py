@@ -21,6 +21,7 @@ from raylog.controller.links.source_view import (
 from raylog.controller.metadata.new_ids import new_topic_id
 from raylog.controller.metadata.records import LinkConfigured
 from raylog.model.errors import InvalidError, RetryError
+from raylog.model.ids import TopicId
 from raylog.model.links import Link
 from raylog.model.runtime.logs import fields
 from raylog.model.text.patterns import compiled
@@ -35,18 +36,17 @@ _CATCH_UP_S_MAX: Final = 1.0
 
 ProducersOf = Callable[[str], Collection[int]]
 """Returns the ids of the producers that write directly to a link's source cluster."""
+MovedGroupsOf = Callable[[str], Collection[str] | None]
+"""Returns the groups that have migrated from a link's source cluster, or None if they are not known yet."""
 
 
 class SourcePoller:
-    def __init__(self, context: Context, link: Link, producers_of: ProducersOf) -> None:
-        """Prepare to poll the source cluster of ``link``. Raises InvalidError if one of its topic patterns is invalid.
-
-        ``producers_of`` takes a link's name and returns the ids of the producers that write directly to its source
-        cluster.
-        """
+    def __init__(self, context: Context, link: Link, producers_of: ProducersOf, moved_groups_of: MovedGroupsOf) -> None:
+        """Prepare to poll the source cluster of ``link``. Raises InvalidError if a topic pattern is invalid."""
         self._context = context
         self._metadata = context.metadata
         self._producers_of = producers_of
+        self._moved_groups_of = moved_groups_of
         self._source = SourceCluster(link, clock=context.clock, limits=context.limits.links)
         self._patterns = [compiled(pattern) for pattern in link.topics]
         self.link = link
@@ -61,6 +61,7 @@ class SourcePoller:
         self.unwritable: frozenset[str] = frozenset()
         """Topics that the link's user may not write to."""
         self._names: frozenset[str] | None = None
+        self._ids: dict[str, TopicId | None] = {}
 
     def wants(self, topic: str) -> bool:
         return any(pattern.fullmatch(topic) is not None for pattern in self._patterns)
@@ -68,6 +69,11 @@ class SourcePoller:
     def is_in_source(self, topic: str) -> bool:
         """Return whether the source cluster had the topic at the last poll. True before the first poll."""
         return self._names is None or topic in self._names
+
+    def is_replaced(self, topic: str) -> bool:
+        """Return whether the last poll has shown that the source deleted a copied topic and created it again."""
+        link = self._metadata.planned.links.get(self.link.name)
+        return link is not None and link.is_replaced(topic, self._ids.get(topic))
 
     async def ask(self) -> SourceView:
         """Fetch the source cluster's topics without changing anything. Raises RetryError if the source is unavailable.
@@ -82,6 +88,7 @@ class SourcePoller:
         ``view``. Does not wait for the metadata changes to become durable. Raises RetryError if the source is
         unavailable."""
         self._names = frozenset((*(topic.name for topic in view.topics), *view.others))
+        self._ids = {topic.name: topic.topic_id for topic in view.topics}
         self._forget_ignored(self._names)
         notes, self.not_linked = await self._follow_topics(view.topics)
         self.notes = (*notes, *self._follow_rights(await fetch_rights(self._source)))
@@ -116,10 +123,10 @@ class SourcePoller:
         await self._source.close()
 
     def _has(self, name: str) -> bool:
-        """Return whether this link currently replicates the named topic, even if the name does not match the link's
-        patterns."""
+        """Return whether this link currently replicates the named topic in either direction, even if the name does not
+        match the link's patterns."""
         topic = self._metadata.planned.topic(name)
-        return topic is not None and topic.link == self.link.name
+        return topic is not None and self.link.name in (topic.link, topic.followed_by)
 
     async def _follow_topics(self, topics: Iterable[SourceTopic]) -> tuple[list[str], dict[str, str]]:
         """Create or update local topics to match these topics of the source cluster. Also record which of them the
@@ -174,7 +181,7 @@ class SourcePoller:
         link = self._metadata.planned.links.get(self.link.name)
         if link is None:
             return ()
-        decided = follow_rights(self._metadata.planned, link, seen)
+        decided = follow_rights(self._metadata.planned, link, seen, self._moved_groups_of(link.name))
         self._metadata.submit(decided.records)
         return decided.notes
 

@@ -15,7 +15,7 @@ from kio.schema.errors import ErrorCode
 
 from raylog.controller.admin.configs import RAYLOG_PREFIX
 from raylog.controller.admin.topics import add_partitions, create_topic
-from raylog.controller.metadata.records import Record, TopicConfigured
+from raylog.controller.metadata.records import Record, SourceTopicsIdentified, TopicConfigured
 from raylog.controller.metadata.state import MetadataState
 from raylog.controller.placement.rules import ClusterRules
 from raylog.model.acls import Operation
@@ -48,6 +48,8 @@ class SourceTopic:
     name: str
     partitions: int
     replication_factor: int
+    topic_id: TopicId | None = None
+    """The topic's id in the source, if it reports one."""
     settings: Mapping[str, Setting] = field(default_factory=dict)
     may_write: bool = True
     """Whether the link's user may write to the topic in the source cluster."""
@@ -110,6 +112,7 @@ def _topic(name: str, topic: Any) -> SourceTopic:
     missing = [] if allowed in _NOT_REPORTED else [word for each, word in _NEEDED.items() if not allowed & 1 << each]
     return SourceTopic(
         name=name,
+        topic_id=topic.topic_id,
         partitions=len(topic.partitions),
         replication_factor=max(1, *(len(partition.replica_nodes) for partition in topic.partitions)),
         may_write=allowed in _NOT_REPORTED or bool(allowed & 1 << Operation.WRITE),
@@ -195,21 +198,26 @@ def follow_topic(
     """Return the metadata records that create or update the local copy of a source cluster's topic (``there``). ``own``
     holds the config overrides that the copy should have.
 
-    A local topic of the same name that does not belong to the link is left unchanged. Raises Refused if the topic is
-    invalid in this cluster.
+    A local topic of the same name that does not belong to the link is left unchanged, and so is the copy of an earlier
+    topic of that name. Raises Refused if the topic is invalid in this cluster.
     """
-    present = state.topic(there.name)
+    present, known = state.topic(there.name), state.links[link]
+    if known.is_replaced(there.name, there.topic_id):
+        return ()
+    identified: tuple[Record, ...] = ()
+    if there.topic_id is not None and there.name not in known.source_ids and (present is None or present.is_of(known)):
+        identified = (SourceTopicsIdentified(name=link, source_ids={there.name: there.topic_id}),)
     if present is None:
         new = NewTopic(
             name=there.name, partitions=there.partitions, replication_factor=there.replication_factor, configs=dict(own)
         )
-        return create_topic(state, rules, new, topic_id, link=link).records
+        return create_topic(state, rules, new, topic_id, link=link).records + identified
     if present.link != link:
-        return ()
+        return identified
     configs = {**own, **{name: value for name, value in present.configs.items() if name.startswith(RAYLOG_PREFIX)}}
-    records: tuple[Record, ...] = ()
+    records = identified
     if configs != present.configs:
-        records = (TopicConfigured(topic_id=present.topic_id, configs=configs),)
+        records += (TopicConfigured(topic_id=present.topic_id, configs=configs),)
     if there.partitions > len(present.partitions):
         records += add_partitions(state, rules, there.name, there.partitions).records
     return records

@@ -51,6 +51,7 @@ SECTIONS: Final[dict[type[records.Record], tuple[str, ...]]] = {
     records.LinkConfigured: ("links",),
     records.LinkDeleted: ("links", "followed"),
     records.SourceGivenUp: ("links",),
+    records.SourceTopicsIdentified: ("links",),
     records.TopicsHeld: ("links",),
     records.TopicsToPromote: ("links",),
     records.SourceKept: ("links",),

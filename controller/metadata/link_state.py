@@ -30,6 +30,10 @@ def apply_to_links(
         case records.SourceGivenUp():
             links[record.name] = replace(links[record.name], is_given_up=True)
             return True
+        case records.SourceTopicsIdentified():
+            link = links[record.name]
+            links[record.name] = replace(link, source_ids={**link.source_ids, **record.source_ids})
+            return True
     own = _by_link(links, topics, record)
     for name, ids in own.items():
         link = links[name]
@@ -74,7 +78,14 @@ def forget_topic(links: dict[str, Link], topic: TopicState) -> None:
                 kept=link.kept - gone,
                 returned=link.returned - gone,
                 ignored=(*link.ignored, topic.name),
+                source_ids=_without(link.source_ids, topic.name),
             )
+
+
+def _without(source_ids: Mapping[str, TopicId], name: str) -> dict[str, TopicId]:
+    rest = dict(source_ids)
+    rest.pop(name, None)
+    return rest
 
 
 def _by_link(

@@ -52,6 +52,9 @@ def _leaders(state: MetadataState) -> Iterator[Record]:
 
 def _links(state: MetadataState) -> Iterator[Record]:
     yield from map(records.LinkConfigured.of, state.links.values())
+    for link in state.links.values():
+        if link.source_ids:
+            yield records.SourceTopicsIdentified(name=link.name, source_ids=dict(link.source_ids))
     yield from state.followed.values()
 
 

@@ -3,6 +3,7 @@
 - Brokers, partition leaders and coordinators are discovered on first use and cached. A caller that receives
   NOT_LEADER_OR_FOLLOWER or NOT_COORDINATOR must call ``forget_leaders`` or ``forget_coordinator`` to invalidate the
   cache.
+- A topic that was created again since it was linked is *replaced*, and its partitions have no leaders.
 - Requests to one broker share a connection and are sent in call order. A request that may block at the broker should
   pass ``alone=True``, which gives it a dedicated connection.
 - RetryError means that the source is unavailable or too slow, and the request may or may not have taken effect.
@@ -20,11 +21,13 @@ from kio.static.protocol import Payload
 
 from raylog.model.config import HostPort
 from raylog.model.errors import InvalidError, RaylogError, RetryError
+from raylog.model.ids import TopicId
 from raylog.model.limits.links import LinkLimits
 from raylog.model.links import Link
 from raylog.model.runtime.clock import Clock
 from raylog.model.runtime.tasks import discard_result, wait_and_discard
 from raylog.protocol.client.oauth import TokenCache
+from raylog.protocol.kafka.configs import DescribeConfigsRequest, DescribeConfigsResource
 from raylog.protocol.kafka.groups import FindCoordinatorRequest
 from raylog.protocol.kafka.topics import MetadataRequest, MetadataRequestTopic
 from raylog.protocol.values import i8, topic_name
@@ -41,6 +44,8 @@ NOT_LEADER_ERRORS: Final = frozenset(
         ErrorCode.leader_not_available,
         ErrorCode.replica_not_available,
         ErrorCode.unknown_topic_or_partition,
+        ErrorCode.unknown_topic_id,
+        ErrorCode.inconsistent_topic_id,
         ErrorCode.fenced_leader_epoch,
         ErrorCode.unknown_leader_epoch,
         ErrorCode.kafka_storage_error,
@@ -56,6 +61,8 @@ _COORDINATORS_MAX: Final = 10_000
 """The maximum number of cached coordinators. Some clients use a new group id or transactional id for every run."""
 _ANY: Final = -1
 """The broker id that selects any reachable broker."""
+_TOPIC: Final = 2
+_RAYLOG_SETTING: Final = "raylog.wal"
 
 
 class SourceCluster:
@@ -82,6 +89,9 @@ class SourceCluster:
         """Every topic whose partition leaders a caller has requested."""
         self._found: frozenset[str] = frozenset()
         """The topics covered by the cached partition leaders."""
+        self._ids: dict[str, TopicId | None] = {}
+        """The id that each topic had in the latest Metadata response that listed it."""
+        self._is_raylog: bool | None = None
         self._finding = asyncio.Lock()
         self._is_closed = False
 
@@ -190,10 +200,26 @@ class SourceCluster:
                         (topic.name, part.partition_index): part.leader_id
                         for topic in response.topics
                         for part in topic.partitions
-                        if part.leader_id in self._brokers
+                        if part.leader_id in self._brokers and not self.is_replaced(topic.name)
                     }
                     self._found = asked
         return self._leaders
+
+    def is_replaced(self, topic: str) -> bool:
+        """Return whether the source is known to have deleted one of the link's topics and created it again."""
+        return self.link.is_replaced(topic, self._ids.get(topic))
+
+    async def is_raylog(self, topic: str) -> bool | None:
+        """Return whether the source is a Raylog cluster, which the settings of any of its topics show. Return None if
+        it does not describe this topic. Raises RetryError or InvalidError."""
+        if self._is_raylog is None:
+            asked = DescribeConfigsResource(
+                resource_type=i8(_TOPIC), resource_name=topic, configuration_keys=(_RAYLOG_SETTING,)
+            )
+            for result in (await self.ask(DescribeConfigsRequest(resources=(asked,)), lowest=1, highest=2)).results:
+                if result.error_code is ErrorCode.none:
+                    self._is_raylog = any(entry.name == _RAYLOG_SETTING for entry in result.configs)
+        return self._is_raylog
 
     def forget_leaders(self) -> None:
         """Invalidate all cached partition leaders, so that the next lookup fetches fresh metadata."""
@@ -226,12 +252,15 @@ class SourceCluster:
         """Fetch the ids of the source cluster's current brokers."""
         return [broker.node_id for broker in (await self.metadata(())).brokers]
 
-    async def metadata(self, topics: Collection[str] | None, *, lowest: int = 4, with_operations: bool = False) -> Any:
+    async def metadata(
+        self, topics: Collection[str] | None, *, lowest: int = 4, with_operations: bool = False, broker: int = _ANY
+    ) -> Any:
         """Fetch a MetadataResponse for ``topics``, or for all topics if it is None, and update the cached broker
         addresses. Raises InvalidError if the cluster id is not the one recorded for the link.
 
         On a source with very many topics, fetching all of them can delay other requests. With ``with_operations``, the
-        response includes the operations that the link's user may perform on each topic.
+        response includes the operations that the link's user may perform on each topic. A request for a specific
+        ``broker`` uses the dedicated connection to it that was used last.
         """
         named = [MetadataRequestTopic(topic_id=None, name=topic_name(name)) for name in topics or ()]
         request = MetadataRequest(
@@ -239,9 +268,13 @@ class SourceCluster:
             allow_auto_topic_creation=False,
             include_topic_authorized_operations=with_operations,
         )
-        response = await self.ask(request, lowest=lowest, highest=12)
+        response = await self.ask(request, lowest=lowest, highest=12, broker=broker, alone=broker != _ANY)
         self.check_cluster(response.cluster_id)
         self._brokers = {each.node_id: HostPort(host=each.host, port=each.port) for each in response.brokers}
+        ids = {topic.name: topic.topic_id for topic in response.topics if topic.topic_id is not None}
+        if any(self._ids.get(name, topic_id) != topic_id for name, topic_id in ids.items()):
+            self.forget_leaders()
+        self._ids |= ids
         return response
 
     def check_cluster(self, cluster_id: str | None) -> None:

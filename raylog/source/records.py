@@ -10,6 +10,7 @@ from kio.schema.errors import ErrorCode
 from kio.schema.types import TopicName
 
 from raylog.model.errors import RetryError
+from raylog.model.ids import TopicId
 from raylog.model.limits.links import LinkLimits
 from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.kafka.records import (
@@ -85,11 +86,18 @@ async def ends_of(source: SourceCluster, places: Iterable[Place]) -> dict[Place,
     return found
 
 
-_VERSIONS: Final = (5, 12)
-"""The Fetch versions used: from the first with log_start_offset (5) to the last with topic names (12). A Raylog
-source recognises links by their versions (``raylog.gateway.fetch.sparse_records``)."""
+_WITH_LOG_START: Final = 5
+_LAST_BY_NAME: Final = 12
+"""A Raylog source recognises links by this version of Fetch (``raylog.gateway.fetch.sparse_records``)."""
+_BY_ID: Final = 13
 _LAST_EPOCH: Final = 2**31 - 1
-_NO_SUCH_SESSION: Final = frozenset({ErrorCode.fetch_session_id_not_found, ErrorCode.invalid_fetch_session_epoch})
+_NO_SUCH_SESSION: Final = frozenset(
+    {
+        ErrorCode.fetch_session_id_not_found,
+        ErrorCode.invalid_fetch_session_epoch,
+        ErrorCode.fetch_session_topic_id_error,
+    }
+)
 
 
 class Wanted(NamedTuple):
@@ -122,6 +130,10 @@ class Fetches:
     In a fetch session (KIP-227), the broker remembers the fetch positions. Requests and responses then list only the
     partitions that changed, so idle partitions cost nothing. If the broker keeps no session, every request lists all
     partitions.
+
+    No result comes from a topic that was created again since it was linked. Kafka 3.1 and later is asked by topic id.
+    Other sources are asked by name, and then for the topics' ids. An id never returns, so one that still matches after
+    the fetch also matched during it.
     """
 
     def __init__(self, source: SourceCluster, broker: int) -> None:
@@ -138,6 +150,11 @@ class Fetches:
         self._session_id = 0
         self._session_epoch = 0
         """The epoch of the next request. 0 starts a new session."""
+        self._ids: Mapping[str, TopicId] = {}
+        """The link's topic ids, as of the last request."""
+        self._names: dict[TopicId, str] = {}
+        self._is_by_id = False
+        """Whether the session's requests offer topic ids."""
 
     def want(self, wanted: Wanted) -> None:
         """Add a partition to future Fetch requests, or update its fetch offset. A new or changed partition moves to the
@@ -160,7 +177,7 @@ class Fetches:
         The broker waits up to ``wait_s`` for new records. It returns up to ``max_bytes``, but always the whole first
         batch.
         """
-        lowest, highest = _VERSIONS
+        await self._choose_addressing()
         id_, epoch = self._session_id, self._session_epoch
         wanted, forgotten = (self._changed, self._forgotten) if epoch else (dict(self._wanted), set())
         self._changed, self._forgotten = {}, set()  # later changes go into the next request
@@ -174,25 +191,73 @@ class Fetches:
             max_bytes=i32(max_bytes),
             session_id=i32(id_),
             session_epoch=i32(epoch),
-            topics=tuple([FetchTopic(topic=name, partitions=own) for name, own in parts]),
-            forgotten_topics_data=tuple([ForgottenTopic(topic=name, partitions=own) for name, own in gone]),
+            topics=tuple([FetchTopic(topic=name, topic_id=self._ids.get(name), partitions=own) for name, own in parts]),
+            forgotten_topics_data=tuple(
+                [ForgottenTopic(topic=name, topic_id=self._ids.get(name), partitions=own) for name, own in gone]
+            ),
         )
-        response = await self._source.ask(request, lowest=lowest, highest=highest, broker=self._broker, alone=True)
+        highest = _BY_ID if self._is_by_id else _LAST_BY_NAME
+        response = await self._source.ask(
+            request, lowest=_WITH_LOG_START, highest=highest, broker=self._broker, alone=True
+        )
         if response.error_code in _NO_SUCH_SESSION:
             self._session_id = 0
             return []
         if response.error_code is not ErrorCode.none:
             raise RetryError(f"The source rejected a Fetch request: {response.error_code.name}.")
         self._session_id = response.session_id
+        foreign = await self._foreign({topic.topic for topic in response.responses if topic.topic})
         if self._session_id:
             self._session_epoch = 1 if epoch == _LAST_EPOCH else epoch + 1
-        return [self._fetched(topic.topic, part) for topic in response.responses for part in topic.partitions]
+        fetched = [
+            self._fetched(topic.topic or self._names.get(topic.topic_id, ""), part)
+            for topic in response.responses
+            for part in topic.partitions
+        ]
+        return [_refused(each) if self._is_foreign(each.place[0], foreign) else each for each in fetched]
+
+    async def _choose_addressing(self) -> None:
+        """Decide whether the next request offers topic ids. A change of that, or of an id, starts a new session."""
+        topic = next((name for name, _ in self._wanted if name in self._source.link.source_ids), None)
+        takes_ids = topic is not None and await self._source.is_raylog(topic) is False
+        ids = self._source.link.source_ids
+        if ids is not self._ids and ids != self._ids:
+            self._names, self._session_epoch = {topic_id: name for name, topic_id in ids.items()}, 0
+        self._ids = ids
+        places = self._changed if self._is_by_id and self._session_epoch else self._wanted
+        is_by_id = takes_ids and all(name in ids for name, _ in places)
+        if is_by_id != self._is_by_id:
+            self._is_by_id, self._session_epoch = is_by_id, 0
+
+    async def _foreign(self, topics: set[str]) -> set[str]:
+        """Return those of the topics, just fetched by name, that the broker no longer has under the link's ids."""
+        known = topics & self._ids.keys()
+        if not known:
+            return known
+        response = await self._source.metadata(known, broker=self._broker)
+        link = self._source.link
+        return known - {
+            topic.name
+            for topic in response.topics
+            if topic.partitions and not link.is_replaced(topic.name, topic.topic_id)
+        }
+
+    def _is_foreign(self, topic: str, foreign: set[str]) -> bool:
+        """A topic may also have been identified, or linked again, while the request was in flight."""
+        ids = self._source.link.source_ids
+        return topic in foreign or (ids is not self._ids and ids.get(topic) != self._ids.get(topic))
 
     def _fetched(self, topic: str, part: Any) -> Fetched:
         place = topic, part.partition_index
         offsets = part.high_watermark, part.log_start_offset, part.diverging_epoch.end_offset
         asked = self._asked.get(place, -1)
         return Fetched(place, asked, part.error_code, *offsets, part.records or b"", part.last_stable_offset)
+
+
+def _refused(fetched: Fetched) -> Fetched:
+    if fetched.error_code not in (ErrorCode.none, ErrorCode.offset_out_of_range):
+        return fetched
+    return Fetched(fetched.place, fetched.offset, ErrorCode.unknown_topic_id, -1, -1, -1, b"")
 
 
 def _partition(wanted: Wanted) -> FetchPartition:

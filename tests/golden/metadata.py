@@ -39,6 +39,7 @@ from raylog.controller.metadata.records import (
     SourceFollowed,
     SourceGivenUp,
     SourceKept,
+    SourceTopicsIdentified,
     TopicConfigured,
     TopicCreated,
     TopicDeleted,
@@ -194,6 +195,10 @@ ALL_QUOTAS: list[Record] = [
     ClientQuotasSet(entity=(("user", "etl"),), quotas={"request_percentage": 12.5, "controller_mutation_rate": 0.5}),
     ClientQuotasSet(entity=(("ip", "192.0.2.1"),), quotas={"connection_creation_rate": 20.0}),
     LinkConfigured(name="legacy", bootstrap="kafka-1:9092", settings={}, topics=(".*",), all_quotas=True),
+]
+
+OF_VERSION_17: list[Record] = [
+    SourceTopicsIdentified(name="legacy", source_ids={"orders": TOPIC}),
 ]
 
 

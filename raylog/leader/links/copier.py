@@ -24,6 +24,7 @@ from raylog.leader.sources import Sources
 from raylog.leader.tasks import Tasks
 from raylog.leader.write.write_path import WritePath
 from raylog.model.errors import CorruptError, InvalidError, RaylogError, RetryError
+from raylog.model.links import REPLACED
 from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.logs import fields
 from raylog.model.runtime.tasks import discard_result
@@ -343,7 +344,9 @@ class Copier:
             source.forget_leaders()  # so that the next attempt looks them up again
         for copy in due:
             broker = leaders.get(copy.place)
-            if broker is None:
+            if broker is None and source.is_replaced(copy.place[0]):
+                self._failed(copy, REPLACED)
+            elif broker is None:
                 topic, partition = copy.place
                 self._failed(
                     copy, f"Partition {partition} of topic '{topic}' is missing or has no leader in the source cluster."

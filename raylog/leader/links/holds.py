@@ -132,6 +132,8 @@ class Holds:
             if begun is not None:
                 for _, hold in held:
                     hold.let_transactions_end(begun)
+        for followed, _ in held:
+            followed.source.forget_leaders()  # the next lookup also checks the topic's id
         await gather(*(self._complete(*each) for each in held))
 
     async def _complete(self, followed: SyncedPartition, hold: OwnershipPause) -> None:

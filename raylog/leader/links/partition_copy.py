@@ -5,7 +5,8 @@
   (``raylog.partition.missing_markers``).
 - Copying stops if the source has lost records that were already copied, as in an unclean leader election. To detect
   this, a new leader fetches and compares the last copied batch. After that, the source validates the leader epoch of
-  each fetch. The comparison is repeated after a failed fetch, because a recreated topic reuses leader epochs.
+  each fetch. The comparison is repeated after a failed fetch, because a recreated topic reuses leader epochs,
+  and a source without topic ids reveals it in no other way.
 - The copy's log start offset follows the source's.
 - Nothing is appended after the partition has been promoted or has left this leader.
 """

@@ -57,7 +57,7 @@ class Sender:
         if not partition.has_batches:
             return
         leader = self._leaders.get(partition)
-        if leader is not None and not leader.is_closed:
+        if leader is not None and not leader.is_closed and not leader.cluster.is_replaced(partition.place[0]):
             leader.wake(partition)
             return
         self._leaderless[partition] = None

@@ -75,6 +75,9 @@ class GroupOffsetSync:
     def _changed(self, link: Link) -> dict[str, list[OffsetToCommit]]:
         """Return, by group, the offsets that still have to be committed in the link's source."""
         topics, wanted = self._groups.topics, self._wanted(link)
+        if self._groups.sources.link(link.name) is None:
+            return {}
+        source = self._groups.sources.cluster(link.name)
         changed: dict[str, list[OffsetToCommit]] = {}
         for core in self._groups.own.cores().values():
             for group_id, offsets in core.offsets.items():
@@ -82,7 +85,9 @@ class GroupOffsetSync:
                     continue
                 told = self._committed.get((link.name, group_id), {})
                 unknown = source_offsets.changed(source_offsets.kept(offsets), told)
-                news = [one for one in unknown if topics.id_of(one.topic) in wanted]
+                news = [
+                    one for one in unknown if topics.id_of(one.topic) in wanted and not source.is_replaced(one.topic)
+                ]
                 if news:
                     changed[group_id] = news
         return changed

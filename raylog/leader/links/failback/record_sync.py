@@ -38,7 +38,7 @@ from raylog.leader.sources import Sources
 from raylog.leader.tasks import Tasks
 from raylog.model.errors import CorruptError, InvalidError, RaylogError, RetryError, StaleRouteError
 from raylog.model.ids import TopicPartition
-from raylog.model.links import Copied, SourceProducer
+from raylog.model.links import REPLACED_AFTER_PROMOTION, Copied, SourceProducer
 from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.clock import Clock
 from raylog.model.runtime.logs import fields, role_logger
@@ -230,6 +230,8 @@ class SyncedPartition:
         """
         self._is_source_end_known = self._has_settled = False
         self._failures += 1
+        if self.source.is_replaced(self._place[0]):
+            error = InvalidError(REPLACED_AFTER_PROMOTION)
         if self._failures > 1 or isinstance(error, InvalidError):
             self.fault = str(error)
             pause_s = self._limits.retry_s * 2.0 ** min(self._failures - 1, 10)

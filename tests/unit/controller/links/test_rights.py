@@ -13,6 +13,7 @@ from raylog.controller.metadata.records import (
     LinkConfigured,
     TopicCreated,
     TopicsPromoted,
+    TopicsReturned,
 )
 from raylog.controller.metadata.state import MetadataState
 from raylog.model.acls import Acl, Operation, Pattern, Permission, Resource
@@ -20,8 +21,8 @@ from raylog.model.acls import Acl, Operation, Pattern, Permission, Resource
 ALICE = (("user", "alice"),)
 
 
-def acl(name, *, resource=Resource.TOPIC, pattern=Pattern.LITERAL, operation=Operation.READ, user="alice"):
-    return Acl(resource, name, pattern, f"User:{user}", "*", operation, Permission.ALLOW)
+def acl(name, *, resource=Resource.TOPIC, pattern=Pattern.LITERAL, operation=Operation.READ, user="alice", deny=False):
+    return Acl(resource, name, pattern, f"User:{user}", "*", operation, Permission.DENY if deny else Permission.ALLOW)
 
 
 @pytest.fixture
@@ -35,14 +36,14 @@ def state():
     return state
 
 
-def follow(state, acls=(), quotas=None, users=()):
+def follow(state, acls=(), quotas=None, users=(), moved=()):
     """Follow a source that says this. Returns what does not come along."""
     seen = SourceRights(acls=acls, quotas=quotas, users=users, notes=())
-    decided = follow_rights(state, state.links["old"], seen)
+    decided = follow_rights(state, state.links["old"], seen, moved)
     for record in decided.records:
         state.apply(record)
     state.validate()
-    assert follow_rights(state, state.links["old"], seen).records == (), "the second look finds something to do"
+    assert follow_rights(state, state.links["old"], seen, moved).records == (), "the second look finds something to do"
     return " ".join(decided.notes)
 
 
@@ -71,12 +72,74 @@ def test_a_source_that_does_not_tell_its_acls_takes_none_away(state):
     assert set(state.acls) == {acl("orders")}
 
 
-def test_nothing_is_taken_away_once_a_topic_is_promoted(state):
-    follow(state, [acl("orders"), acl("orders-eu")], {ALICE: {"producer_byte_rate": 5.0}})
-    state.apply(TopicsPromoted(topic_ids=(UUID(int=0),)))
+def promote(state, *names):
+    state.apply(TopicsPromoted(topic_ids=tuple(state.topic_ids[name] for name in names)))
+
+
+@pytest.mark.parametrize("deny", [False, True])
+@pytest.mark.parametrize(
+    "patterns",
+    [
+        [("orders", Pattern.LITERAL), ("orders-eu", Pattern.LITERAL)],
+        [("ord", Pattern.PREFIXED)],
+        [("*", Pattern.LITERAL)],
+    ],
+)
+def test_a_removal_applies_to_linked_topics_and_reaches_promoted_ones_at_their_failback(state, patterns, deny):
+    follow(state, [acl(name, pattern=pattern, deny=deny) for name, pattern in patterns])
+    promote(state, "orders")
+    follow(state, [])
+    assert set(state.acls) == {acl("orders", deny=deny)}
+    state.apply(TopicsReturned(topic_ids=(state.topic_ids["orders"],)))
+    follow(state, [])
+    assert not state.acls
+
+
+def test_nothing_is_removed_once_all_topics_are_promoted(state):
+    acls = [acl("*"), acl("*", resource=Resource.GROUP, user="bob"), acl("t", resource=Resource.TRANSACTIONAL_ID)]
+    follow(state, acls, {ALICE: {"producer_byte_rate": 5.0}})
+    promote(state, "orders", "orders-eu")
     follow(state, [], {})
-    assert set(state.acls) == {acl("orders"), acl("orders-eu")}
+    assert set(state.acls) == set(acls)
     assert state.client_quotas[ALICE].values == {"producer_byte_rate": 5.0}
+
+
+def test_a_spared_pattern_does_not_reach_a_topic_that_is_linked_later(state):
+    follow(state, [acl("*")])
+    promote(state, "orders", "orders-eu")
+    follow(state, [])
+    state.apply(TopicCreated(topic_id=UUID(int=9), name="orders-us", configs={}, leaders=(1,), link="old"))
+    follow(state, [])
+    assert set(state.acls) == {acl("orders"), acl("orders-eu")}
+
+
+def test_a_pattern_that_was_deleted_here_does_not_return_for_promoted_topics(state):
+    follow(state, [acl("*")])
+    promote(state, "orders")
+    state.apply(AclsChanged(deleted=(acl("*"),)))
+    follow(state, [])
+    assert not state.acls
+
+
+@pytest.mark.parametrize("resource", [Resource.GROUP, Resource.TRANSACTIONAL_ID])
+def test_other_acls_and_quotas_stay_only_for_users_whose_topics_are_all_promoted(state, resource):
+    topics = [acl("orders"), acl("orders", user="bob"), acl("orders-eu", user="bob")]
+    others = [acl("*", resource=resource, user=user) for user in ("alice", "bob", "carol")]
+    entities = ALICE, (("user", "bob"),), (("user", None),), (("client-id", "etl"),)
+    follow(state, topics + others, {entity: {"producer_byte_rate": 5.0} for entity in entities})
+    promote(state, "orders")
+    follow(state, topics, {})
+    assert set(state.acls) == {*topics, others[0]}
+    assert set(state.client_quotas) == {ALICE}
+
+
+def test_a_group_that_has_moved_keeps_its_acls(state):
+    topics = [acl("orders"), acl("orders-eu")]
+    follow(state, [*topics, acl("app-", resource=Resource.GROUP, pattern=Pattern.PREFIXED)])
+    promote(state, "orders")
+    follow(state, topics, moved=None)
+    follow(state, topics, moved=("app-moved", "other"))
+    assert set(state.acls) == {*topics, acl("app-moved", resource=Resource.GROUP)}
 
 
 def test_an_acl_does_not_reach_topics_that_are_not_the_links(state):

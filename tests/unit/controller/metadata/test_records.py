@@ -41,6 +41,7 @@ from raylog.controller.metadata.records import (
     SourceFollowed,
     SourceGivenUp,
     SourceKept,
+    SourceTopicsIdentified,
     TopicConfigured,
     TopicCreated,
     TopicDeleted,
@@ -93,6 +94,7 @@ EVERY_RECORD = [
     TopicsPromoted(topic_ids=(TOPIC,)),
     TopicsReturned(topic_ids=(TOPIC,)),
     SourceGivenUp(name="legacy"),
+    SourceTopicsIdentified(name="legacy", source_ids={"orders": TOPIC}),
     SourceFollowed(
         name="old",
         acls=(Acl(2, "a", 3, "User:a", "*", 3, 3),),

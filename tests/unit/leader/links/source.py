@@ -150,6 +150,9 @@ class SourceClient:
     async def alone(self, broker: int) -> AsyncIterator[ProduceConnection]:
         yield await self.open(broker)
 
+    def is_replaced(self, topic: str) -> bool:
+        return False
+
     def forget_leaders(self) -> None:
         self._leaders = {}
 
