@@ -8,6 +8,7 @@ from pathlib import Path
 from prometheus_client import CollectorRegistry
 
 from raylog.leader.environment import Environment
+from raylog.leader.flush.unflushed_summary import describe_unflushed
 from raylog.leader.links.primary_copier import OpenPrimary
 from raylog.leader.log.recovery import recover
 from raylog.leader.maintenance.compactor import Compactor, StoreCompactor
@@ -36,9 +37,9 @@ from raylog.storage.stores.object_store import ObjectStore
 from raylog.storage.wals.file_wal import FileWal
 from raylog.storage.wals.wal import Wal
 
-_FLUSH_ON_CLOSE_S_MAX = 20.0
-"""How long a closing leader waits for its final flush. With a file WAL, records that remain unflushed stay in the
-WAL."""
+FLUSH_ON_CLOSE_S_MAX = 20.0
+"""How long a closing leader waits for its final flush. Records that remain unflushed stay in a file or zones WAL."""
+_SWEEP_ON_CLOSE_S_MAX = 2.0
 
 
 async def _never() -> bool:
@@ -116,6 +117,7 @@ class Leader:
         self._tasks = Tasks(self.fail)
         self._parts: LeaderParts | None = None
         self._is_configured = False
+        self._is_registered = False
         self._is_closing = False
         self._idle_close: asyncio.Task[None] | None = None
         self.closed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -160,6 +162,9 @@ class Leader:
         await asyncio.wait((registered, self.closed), return_when=asyncio.FIRST_COMPLETED)
         if self.closed.done():
             self.closed.result()
+        elif not self._is_closing:
+            self._is_registered = True
+            self._tasks.begin(parts.wal_sweeper.run(has_tail=bool(recovered.tail or recovered.taken_over)))
 
     async def _check_not_replaced(self) -> None:
         if await self._is_replaced():
@@ -198,8 +203,7 @@ class Leader:
             return
         self._is_closing = True
         parts = self._parts
-        if parts is not None and not self.closed.done():
-            await self._finish(parts)
+        is_flushed = parts is not None and not self.closed.done() and await self._finish(parts)
         await self._tasks.end()
         if parts is not None:
             parts.coordinators.close()
@@ -210,29 +214,50 @@ class Leader:
             parts.maintenance.publish()
         await self._wal.close()
         if parts is not None:
-            await self._close_log(parts)
+            await self._close_log(parts, FLUSH_ON_CLOSE_S_MAX if is_flushed and not self.closed.done() else 0)
         if not self.closed.done():
             self.closed.set_result(None)
 
-    async def _finish(self, parts: LeaderParts) -> None:
+    async def _finish(self, parts: LeaderParts) -> bool:
         """Begin a graceful shutdown: stop accepting requests, and flush the buffered records so that pending Produce
-        requests can be acknowledged. If the flush times out, a warning is logged and the shutdown continues."""
+        requests can be acknowledged. Return whether the bucket has completed all slot writes in time."""
         parts.listener.stop_reading()
         await parts.links.finish(parts.partitions)
         for hosted in list(parts.partitions):
             parts.partitions.stop_serving(hosted)
             parts.read.fetcher.failed(hosted)
         try:
-            async with asyncio.timeout(_FLUSH_ON_CLOSE_S_MAX):
+            async with asyncio.timeout(FLUSH_ON_CLOSE_S_MAX):
                 await parts.flush.flusher.flush()
+            if self._is_registered:
+                async with asyncio.timeout(_SWEEP_ON_CLOSE_S_MAX):
+                    await parts.wal_sweeper.finish()
         except TimeoutError:
-            self._logger.warning("the final flush timed out; records in the WAL will be recovered later")
+            if unflushed := self.describe_unflushed():
+                self._logger.error("the final flush timed out", extra=fields(only_in_the_wal=unflushed))
+            return False
         except RaylogError as error:
             self.fail(error)
+            return False
+        return True
 
-    async def _close_log(self, parts: LeaderParts) -> None:
+    def describe_unflushed(self) -> str | None:
+        """Describe the records that only the WAL has. The result is empty if there are none, and None if that is
+        unknown, because the leader has not recovered or has been fenced."""
+        if not self._wal.can_read_back:
+            return ""
+        if self._parts is None or (self.closed.done() and isinstance(self.closed.exception(), FencedError)):
+            return None
+        return describe_unflushed(self._parts.flush.buffer, self._parts.partitions)
+
+    @property
+    def log_epoch(self) -> int:
+        """The epoch at which this process has opened the leader's log, or 0 during recovery."""
+        return 0 if self._parts is None else self._parts.log.epoch
+
+    async def _close_log(self, parts: LeaderParts, wait_s: float) -> None:
         try:
-            async with asyncio.timeout(0 if self.closed.done() else _FLUSH_ON_CLOSE_S_MAX):
+            async with asyncio.timeout(wait_s):
                 await parts.log.close()
         except TimeoutError:
             self._logger.warning("the leader log was closed with slot writes still in flight")

@@ -111,7 +111,7 @@ def fence_look_after_the_reading() -> Iterator[None]:
     right = FileWal.recover
 
     async def recover(self: FileWal) -> AsyncGenerator[Any]:
-        with patch.object(self, "_check_not_above", lambda *_: None):
+        with patch.object(self._fencing, "check_not_above", lambda *_: None):
             async for entry in right(self):
                 yield entry
 

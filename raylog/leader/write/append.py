@@ -286,6 +286,12 @@ class Appender:
         self._flusher.poke()
         return written
 
+    def append_tick(self) -> Lsn:
+        """Append a WAL entry that has only the time, and return its LSN."""
+        self._second, self.last_lsn = self._clock.wall_ms() // 1000, Lsn(self.last_lsn + 1)
+        self._wal.append(tick(self.last_lsn, self._second))
+        return self.last_lsn
+
     def recovered(self, hosted: HostedPartition, batches: tuple[PlacedBatch, ...], second: int) -> None:
         """Buffer and cache the batches recovered from a previous writer's WAL, which are durable but unflushed."""
         self._keep(Lsn(0), hosted, batches, sum(batch.size_bytes for batch in batches), second)

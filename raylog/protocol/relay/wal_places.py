@@ -48,6 +48,11 @@ class WalPlaces:
         while self._free_bytes < 0:
             self._free_bytes += self._places.popitem(last=False)[1].span.size_bytes
 
+    def clear(self) -> None:
+        """Forget all places, because the WAL is about to erase them."""
+        self._free_bytes += sum(place.span.size_bytes for place in self._places.values())
+        self._places.clear()
+
     def refer(self, buffers: Sequence[Buffer], size_bytes: int) -> tuple[str, bytearray] | None:
         """Return a segment's name and a reference to the buffers in it, unless the ring should carry them."""
         if not self._places:

@@ -1,24 +1,6 @@
 """The file WAL: a write-ahead log on a mounted volume, with group commit into preallocated segment files.
 
-Terms (``wal_format`` has the encodings):
-
-- The *fence* is a file in which each writer records its log epoch when it opens the WAL. The highest epoch owns the
-  WAL.
-- A writer's *cuts* record the last LSN that it recovered from each earlier epoch. Every segment header contains them,
-  so that later recoveries ignore entries that a fenced writer adds afterwards.
-- A *claim* is a segment that contains only a header. It makes the cuts durable without an entry.
-
-Fencing, where writers A, B and C open the WAL in that order:
-
-- A checks the fence after each sync and before it acknowledges. B records its epoch in the fence before it reads the
-  segments. So either A sees that it is fenced, or B recovers the synced entries.
-- After recovery, B rechecks the fence before it exposes any record. Suppose that C reads A's segments, A then syncs one
-  more entry, and a slow B recovers it. C lacks that entry, so it must never become visible. The recheck stops B.
-- Conversely, C may recover a late entry of A that B missed. If B has written nothing yet, it could still write a header
-  whose cuts exclude that entry. So if the fence shows B's epoch but no header does, C writes a claim before it exposes
-  any record. Later recoveries use the cuts of the highest epoch, so they ignore B's.
-- After a failed write, sync or fence check, nothing more is acknowledged. Whether the data reached the disk is unknown,
-  and a second sync would falsely report success, because the page cache forgets failed writes.
+``wal_fencing`` explains the *fence*, a writer's *cuts*, and its *claim*.
 
 Commits:
 
@@ -40,6 +22,9 @@ bucket is no faster, the queue's limit applies backpressure.
 On a network mount, no call runs on the event loop, and the WAL may *stall* (``wal_stall``), which also drops flushed
 entries. A stall comes without warning, so the writer stores its claim during recovery. A commit that finds the server
 full is written again until it succeeds, and so becomes a stall.
+
+A periodic *sweep* ends the active segment and removes earlier writers' segments, so that flushed records also leave a
+quiet WAL. That may erase every header with the cuts, so it too needs the claim.
 """
 
 import asyncio
@@ -62,22 +47,20 @@ from raylog.storage.wals.commit_rounds import CommitRounds
 from raylog.storage.wals.inline_commits import InlineCommits
 from raylog.storage.wals.wal import NO_BUCKETS, FlushPolicy
 from raylog.storage.wals.wal_access import TimedOffload
-from raylog.storage.wals.wal_disk import WalDisk, aside
+from raylog.storage.wals.wal_disk import WalDisk
 from raylog.storage.wals.wal_entry import WalEntry
-from raylog.storage.wals.wal_format import SegmentHeader, encode_fence_mark, entry_bytes, highest_fence_mark
+from raylog.storage.wals.wal_fencing import Fencing, Opened
+from raylog.storage.wals.wal_format import entry_bytes, highest_fence_mark
 from raylog.storage.wals.wal_locations import DiskLocation
 from raylog.storage.wals.wal_owner import Claimant, Ownership
-from raylog.storage.wals.wal_pool import Offload, SegmentPool, segment_name
-from raylog.storage.wals.wal_recovery import Leftovers, OldEpoch, find_leftovers, read_segment, replay
+from raylog.storage.wals.wal_pool import Offload, SegmentPool
+from raylog.storage.wals.wal_recovery import Leftovers, OldEpoch, read_segment, replay
 from raylog.storage.wals.wal_segments import SegmentLog, Write, read_windows
 from raylog.storage.wals.wal_stall import StallWatch
 
 _FULL_RETRY_S: Final = 1.0
 _CLOSE_S_MAX: Final = 2.0
 """How long ``close`` waits for a file server. The files are then closed in the background."""
-
-_GIVEN_UP = aside("given-up")
-"""Records that the fence file was empty. Like all files that are set aside, it is removed after recovery."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -129,6 +112,7 @@ class FileWal:
         self._clock = clock
         self._offload = TimedOffload(offload, clock)
         self._location = DiskLocation(name, disk, leader_id, self._offload)
+        self._fencing = Fencing(name, leader_id, disk, clock)
         self._ownership: Ownership | None = None
         self._find_shares_disk = shares_disk
         self._shares_disk = False
@@ -137,8 +121,6 @@ class FileWal:
         self._epoch = LogEpoch(0)
         self._leftovers: Leftovers | None = None
         self._needs_claim = False
-        """Whether the result of recovery must be stored before records are exposed. It must if there are entries to
-        recover, and an earlier writer has opened the WAL without writing to it yet."""
         self._cuts: dict[LogEpoch, Lsn] | None = None
         self._pool: SegmentPool | None = None
         self._segments: SegmentLog | None = None
@@ -172,6 +154,8 @@ class FileWal:
         """The content of the fence file when this writer last found its own epoch to be the highest."""
         self._failed = False
         self._closing = False
+        self._is_sweep_due = False
+        self._has_last_sweep = False
         self._inlining = InlineCommits(limits.inline_commit_ms_max / 1000, limits.inline_commit_bytes_max)
 
     @property
@@ -203,45 +187,18 @@ class FileWal:
         assert self._epoch == 0, "a FileWal can only be opened once"
         if self._ownership is not None and not self._ownership.is_owned:
             if expected and not await self._location.exists():
-                raise self._no_folder()
+                raise self._fencing.no_folder()
             await self._ownership.check()  # the volume may have been mounted since
             await self._ownership.claim(is_replayed=False)
-        self._leftovers = await self._location.call(lambda: self._take_over(epoch, expected))
-        self._epoch = epoch
-        self.is_given_up = _GIVEN_UP in self._leftovers.aside_names and not self._leftovers.epochs
+        opened = await self._location.call(lambda: self._take_over(epoch, expected))
+        self._epoch, self._leftovers, self._needs_claim = epoch, opened.leftovers, opened.needs_claim
+        self._inlining.mean_s = opened.sync_s
+        self.is_given_up = opened.is_given_up
 
-    def _no_folder(self) -> RetryError:
-        return RetryError(
-            f"The WAL {self._name} has no folder for leader {self._leader_id} in {self._disk.url}. Is its volume "
-            "mounted here?"
-        )
-
-    def _take_over(self, epoch: LogEpoch, expected: bool) -> Leftovers:
-        if self._disk.exists():
-            self._check_not_above(epoch, page := self._disk.read_fence())
-            if expected and not highest_fence_mark(page, self._leader_id) and _GIVEN_UP not in self._disk.names():
-                self._disk.create(_GIVEN_UP, 1).close()
-        elif expected:
-            raise self._no_folder()
+    def _take_over(self, epoch: LogEpoch, expected: bool) -> Opened:
         shares_disk = self._find_shares_disk
         self._shares_disk = shares_disk if isinstance(shares_disk, bool) else shares_disk()
-        started = self._clock.monotonic()
-        self._disk.write_fence(*encode_fence_mark(self._leader_id, epoch))
-        self._inlining.mean_s = self._clock.monotonic() - started
-        # Reread the fence, so that if two writers open concurrently, the one with the lower epoch fails here.
-        page = self._disk.read_fence()
-        self._check_not_above(epoch, page)
-        leftovers = find_leftovers(self._disk, self._leader_id, epoch)
-        rival = highest_fence_mark(page, self._leader_id, below=epoch)
-        self._needs_claim = bool(leftovers.epochs) and rival > leftovers.newest
-        return leftovers
-
-    def _check_not_above(self, epoch: LogEpoch, fence_page: bytes) -> None:
-        fence = highest_fence_mark(fence_page, self._leader_id)
-        if fence > epoch:
-            raise FencedError(
-                f"The WAL {self._name} is held by epoch {fence}, which is newer than this writer's epoch {epoch}."
-            )
+        return self._fencing.take_over(epoch, expected=expected)
 
     def recover(self) -> AsyncIterator[WalEntry]:
         assert self._leftovers is not None, "open() must be called first"
@@ -264,7 +221,7 @@ class FileWal:
             if not self._has_claim:
                 raise RetryError(f"The WAL {self._name} was closed while its recovery waited for free space.")
         await self._prepare_for_gaps(cuts)
-        await self._offload(lambda: self._check_not_above(self._epoch, self._disk.read_fence()))
+        await self._offload(lambda: self._fencing.check_not_above(self._epoch))
         self._cuts = cuts
 
     async def _prepare_for_gaps(self, cuts: Mapping[LogEpoch, Lsn]) -> None:
@@ -292,16 +249,7 @@ class FileWal:
             self._has_claim = True
 
     def _write_claim(self, cuts: Mapping[LogEpoch, Lsn]) -> None:
-        header = SegmentHeader(leader_id=self._leader_id, epoch=self._epoch, generation=0, first_lsn=Lsn(1), cuts=cuts)
-        segment = self._disk.create(segment_name(self._epoch, 0), header.size_bytes)
-        try:
-            segment.write([header.encode()], 0)
-            segment.sync()
-        except OSError:
-            self._disk.remove([segment.name])  # so that a retry can create it
-            raise
-        finally:
-            segment.close()
+        self._fencing.write_claim(self._epoch, cuts)
 
     def _read_segment(self, old: OldEpoch, index: int, next_lsn: Lsn) -> list[WalEntry] | None:
         entries = read_segment(self._disk, old, index, next_lsn)
@@ -309,7 +257,7 @@ class FileWal:
             # The segment was retired after it was listed, so its entries are in durable slots. If a newer writer
             # retired it, this writer is fenced. Otherwise the previous writer did, unaware that it was fenced, and this
             # leader has already replayed those slots.
-            self._check_not_above(self._epoch, self._disk.read_fence())
+            self._fencing.check_not_above(self._epoch)
         return entries
 
     def start(self, on_durable: Callable[[Lsn], None], on_fatal: Callable[[Exception], None]) -> None:
@@ -405,11 +353,38 @@ class FileWal:
         # fenced writer's late entries would be recovered. Recovered entries precede ours, so once one of ours is
         # flushed, all of them are. On a file server the claim suffices, as the first commit may need their space.
         if self._leftovers is not None and self._flushed_lsn > 0 and (self._synced_lsn > 0 or self._handles_stalls):
-            self._pool.schedule_removal(self._leftovers.names)
-            self._leftovers = None
+            self._remove_leftovers()
         if self._is_bypassed:
             self._skip_flushed(self._flushed_lsn)
         self._segments.trim(Lsn(min(self._flushed_lsn, self._synced_lsn)))
+
+    def _remove_leftovers(self) -> None:
+        assert self._pool is not None
+        if self._leftovers is not None:
+            self._pool.schedule_removal(self._leftovers.names)
+            self._leftovers = None
+
+    def sweep(self, *, is_last: bool = False) -> None:
+        """Begin to remove the flushed entries that the WAL still holds. All recovered entries must be flushed. The last
+        sweep takes effect in ``close``, and deletes every file that has no unflushed entries."""
+        self._has_last_sweep = is_last
+        self._is_sweep_due = not is_last
+        self._work.set()
+
+    async def _sweep(self) -> None:
+        """Run between two commits, where a fence check has followed any claim that earlier writers' segments need."""
+        assert self._segments is not None and self._pool is not None and self._cuts is not None
+        self._is_sweep_due = False
+        self._pool.age_residue()
+        has_entries = not self._segments.is_empty or (self._leftovers is not None and bool(self._leftovers.names))
+        if has_entries and not self._has_claim and not self._queue:  # a queued entry brings a header of its own
+            self._has_claim = await self._offload(partial(write_unless_full, partial(self._write_claim, self._cuts)))
+            await self._offload(partial(self._write_and_check_fence, []))
+        if self._has_claim:
+            self._remove_leftovers()
+        # Without a spare, the next commit would wait for a new file, which a full disk cannot provide.
+        self._segments.expire(may_release=self._has_claim and (self._closing or self._pool.has_spare))
+        self._trim_flushed()
 
     def _drop_flushed(self, lsn: Lsn) -> None:
         """Drop the queued entries up to ``lsn`` without writing them, because they are already in durable slots."""
@@ -448,7 +423,7 @@ class FileWal:
         if commit_task is not None:
             await commit_task
         if self._pool is not None:
-            self._pool.close()
+            self._pool.close(removes_spares=self._has_last_sweep)
         if pool_task is not None:
             await pool_task
         if self._disk.is_remote:
@@ -496,6 +471,9 @@ class FileWal:
             if self._dropped_lsn > self._synced_lsn:
                 self._skip_flushed(self._flushed_lsn)
                 self._trim_flushed()
+            if self._is_sweep_due:
+                await self._sweep()
+                continue
             if self._must_wait_for_round():
                 self._work.clear()
                 await self._work.wait()
@@ -503,6 +481,8 @@ class FileWal:
             last_lsn = self._place_group() if self._queue and not self._is_bypassed else None
             if last_lsn is None:
                 if self._closing and not (self._queue and self._expects_free_segment()):
+                    if self._has_last_sweep:
+                        await self._sweep()
                     return
                 if self._is_bypassed:
                     self._stall.stop()

@@ -7,6 +7,7 @@ A *spare* is a segment that is ready for use. A segment is *retired* once all it
 - A retired segment becomes a spare only after its header has been wiped and synced, oldest segment first. So the
   headers on disk always have consecutive generations, and partially written new content never hides later live segments
   from recovery.
+- A spare's old content is zeroed in the background, unless new entries overwrite it soon (``wal_residue``).
 - After a burst of writes, surplus spares are kept until none has been used for a minute. Otherwise they would be
   deleted as the burst is flushed and recreated for the next entries, at the cost of writing 64 MiB of zeros each.
 - Clients are waiting during a leader process's first second. So in that time the pool creates only the segments that a
@@ -18,7 +19,7 @@ A *spare* is a segment that is ready for use. A segment is *retired* once all it
 
 import asyncio
 import errno
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Protocol
@@ -30,6 +31,7 @@ from raylog.model.runtime.threads import Threads
 from raylog.storage.disk_room import NO_SPACE, write_unless_full
 from raylog.storage.wals.wal_disk import SegmentFile, WalDisk
 from raylog.storage.wals.wal_format import HEADER_ALIGNMENT_BYTES
+from raylog.storage.wals.wal_residue import Residue
 
 _SPARES_KEPT = 2
 _UNUSED_SECONDS = 60.0
@@ -41,7 +43,6 @@ _SMALL_MAX = 3
 """When only reserved space is left, the pool creates small segments, and only until it has this many."""
 _FULL_RETRY_SECONDS = 1.0
 _STARTUP_SECONDS = 1.0
-_BLANK = bytes(HEADER_ALIGNMENT_BYTES)
 
 
 class Offload(Protocol):
@@ -107,6 +108,7 @@ class SegmentPool:
         self._spare_bytes = 0
         self._live_count = 0
         self._retired: deque[SegmentFile] = deque()
+        self._residues: defaultdict[str, Residue] = defaultdict(Residue)
         self._is_wiping = False
         self._doomed_names: list[str] = []
         self._made_bytes = 0
@@ -124,6 +126,7 @@ class SegmentPool:
         self._unused_timer: asyncio.TimerHandle | None = None
         self._has_too_many = False
         self._closing = False
+        self._removes_spares = False
         self._work = asyncio.Event()
         self._work.set()
 
@@ -139,6 +142,10 @@ class SegmentPool:
             self._work.set()
             return self._spare_bytes
         return self._spare_bytes + max(0, self._capacity_bytes - self._made_bytes)
+
+    @property
+    def has_spare(self) -> bool:
+        return self._spare_bytes > 0
 
     @property
     def spare_coming(self) -> bool:
@@ -172,11 +179,18 @@ class SegmentPool:
         self._is_waited_for = True
         return None
 
-    def retire(self, segment: SegmentFile) -> None:
+    def retire(self, segment: SegmentFile, used_bytes: int) -> None:
         """Hand back a WAL file whose entries have all been flushed, to be wiped for reuse or deleted in the background.
         Files must be handed back oldest first."""
         self._live_count -= 1
+        self._residues[segment.name].add(used_bytes)
         self._retired.append(segment)
+        self._work.set()
+
+    def age_residue(self) -> None:
+        """Count a sweep, after which the oldest flushed content is due to be zeroed."""
+        for residue in self._residues.values():
+            residue.age()
         self._work.set()
 
     def schedule_removal(self, names: Sequence[str]) -> None:
@@ -203,17 +217,20 @@ class SegmentPool:
                     await self._remove_doomed()
             if self._has_too_many:
                 await self._remove_unused()
-            if not self._closing:
+            if not self._closing and not await self._zero_chunk():
                 await self._work.wait()
                 self._work.clear()
         calm.cancel()
         if self._unused_timer is not None:
             self._unused_timer.cancel()
+        if self._removes_spares and self._spares:
+            spares, self._spares, self._spare_bytes = self._spares, [], 0
+            await self._remove(spares)
 
-    def close(self) -> None:
+    def close(self, *, removes_spares: bool = False) -> None:
         """Tell the pool's background task, ``run``, to finish its pending wipes and deletions and return. Do not cancel
         the task instead, because a thread may be using a file."""
-        self._closing = True
+        self._closing, self._removes_spares = True, removes_spares
         self._work.set()
 
     def close_files(self) -> None:
@@ -237,12 +254,33 @@ class SegmentPool:
         is_kept = len(self._spares) < self._spares_max and segment.size_bytes == self._segment_bytes
         if not is_kept or (self._spares and not await self._offload(lambda: self._has_room(0))):
             await self._remove([segment])
-        elif await self._offload(partial(write_unless_full, partial(_wipe, segment))):
+        elif await self._offload(partial(write_unless_full, partial(_zero, segment, range(HEADER_ALIGNMENT_BYTES)))):
             self._keep(segment)
         else:  # a volume that copies on write needs free space even to overwrite
             await self._remove([segment])
         self._is_wiping = False
         self._on_space_freed()
+
+    async def _zero_chunk(self) -> bool:
+        """Zero one chunk of a spare's old content, and return False if none is due. The spare is unavailable only
+        during that write."""
+        spare = next((spare for spare in self._spares if self._residues[spare.name].due), None)
+        if spare is None:
+            return False
+        chunk, index = self._residues[spare.name].due, self._spares.index(spare)
+        del self._spares[index]
+        try:
+            is_zeroed = await self._offload(partial(write_unless_full, partial(_zero, spare, chunk)))
+        finally:
+            self._spares.insert(index, spare)
+        if is_zeroed:
+            self._residues[spare.name].zeroed(chunk)
+        else:  # a volume that copies on write
+            self._spares.remove(spare)
+            self._spare_bytes -= spare.size_bytes
+            await self._remove([spare])
+        self._on_change()
+        return True
 
     async def _remove_unused(self) -> None:
         self._has_too_many = False
@@ -258,6 +296,8 @@ class SegmentPool:
             self._disk.remove([segment.name for segment in segments])
 
         self._made_bytes -= sum(segment.size_bytes for segment in segments)
+        for segment in segments:
+            self._residues.pop(segment.name, None)
         await self._offload(close_and_remove)
         self._on_space_freed()
 
@@ -341,6 +381,6 @@ def epoch_of(name: str) -> LogEpoch | None:
     return LogEpoch(int(epoch)) if suffix == "wal" and epoch.isdigit() and number.isdigit() else None
 
 
-def _wipe(segment: SegmentFile) -> None:
-    segment.write([_BLANK], 0)
+def _zero(segment: SegmentFile, positions: range) -> None:
+    segment.write([bytes(len(positions))], positions.start)
     segment.sync()

@@ -67,6 +67,8 @@ class _Live:
     marks: list[tuple[Lsn, int]] = field(default_factory=list)
     """The LSN and position of the first entry in each window."""
     readers: int = 0
+    used_bytes: int = 0
+    """Set once the segment is no longer the active one."""
 
 
 class SegmentLog:
@@ -87,6 +89,10 @@ class SegmentLog:
         """The last LSN of the latest slot, or None if no slot has been cut since the last decision whether to roll."""
         self._should_roll = False
         """Whether the next entry begins another segment, if there is a spare."""
+        self._is_expired = False
+        """Like ``_should_roll``, but because of the active segment's age."""
+        self._may_release = False
+        """Whether the expired segment may be trimmed although no other follows it."""
         self._has_gap = False
         """Whether entries have bypassed the WAL, so that the next entry will not follow on from the last one
         written."""
@@ -126,7 +132,7 @@ class SegmentLog:
         if self._cut_lsn is not None and entry.lsn > self._cut_lsn:
             self._should_roll = self._is_worth_rolling(self._cut_lsn)
             self._cut_lsn = None
-        if self._should_roll:
+        if self._should_roll or self._is_expired:
             self._begin_segment(entry.lsn, size_bytes)  # without a spare, keep using the active segment
         if size_bytes > self._active_free_bytes and not self._begin_segment(entry.lsn, size_bytes):
             return False
@@ -157,15 +163,22 @@ class SegmentLog:
         """
         self._cut_lsn = lsn
 
+    def expire(self, *, may_release: bool) -> None:
+        """End the active file, however little it holds. With ``may_release``, it is trimmed without a successor."""
+        self._is_expired, self._may_release = True, may_release
+
     def trim(self, lsn: Lsn) -> None:
         """Recycle the WAL files that hold only flushed entries. ``lsn`` is the sequence number of the last flushed
         entry.
 
-        A file that is being read is kept. So is the active file, unless later entries have bypassed the WAL.
+        A file that is being read is kept. So is the active file, unless it has expired or later entries have bypassed
+        the WAL.
         """
         self._trimmed_lsn = lsn
-        while len(self._live) > (not self._has_gap) and self._live[0].last_lsn <= lsn and not self._live[0].readers:
-            self._pool.retire(self._live.popleft().segment)
+        kept_count = 0 if self._has_gap or self._may_release else 1
+        while len(self._live) > kept_count and self._live[0].last_lsn <= lsn and not self._live[0].readers:
+            live = self._live.popleft()
+            self._pool.retire(live.segment, live.used_bytes or self._position)
 
     @contextmanager
     def windows(self, first_lsn: Lsn, last_lsn: Lsn) -> Iterator[list[Window]]:
@@ -212,7 +225,9 @@ class SegmentLog:
         if segment is None:
             return False
         self._generation += 1
-        self._should_roll = False
+        self._should_roll = self._is_expired = self._may_release = False
+        if self._live:
+            self._live[-1].used_bytes = self._position
         header = SegmentHeader(
             leader_id=self._leader_id,
             epoch=self._epoch,

@@ -296,6 +296,10 @@ class ZoneBucket:
         if numbers and self._trim is None:
             self._trim = asyncio.create_task(self._delete(numbers), name=f"trim {self.store.url}")
 
+    async def wait_for_trim(self) -> None:
+        if self._trim is not None:
+            await asyncio.wait([self._trim])
+
     async def _delete(self, numbers: Sequence[int]) -> None:
         try:
             if 1 in numbers:

@@ -14,7 +14,7 @@ recovery (``zone_format``).
 - B exposes recovered records (``zone_recovery``) only after a majority has stored B's claim. So all later writers
   recover the same entries of A.
 - A bucket that belongs to another cluster (``wal_owner``) is never written to, and counts as unavailable.
-- Objects are deleted once their entries are flushed.
+- Objects are deleted once their entries are flushed, except the newest ones (``raylog.leader.flush.wal_sweeper``).
 """
 
 import asyncio
@@ -29,6 +29,7 @@ from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.clock import Clock, Random
 from raylog.model.runtime.logs import RoleLogger, fields, role_logger
 from raylog.model.runtime.tasks import gather, start_background, wait_and_discard
+from raylog.storage.append_times import NO_PARTITION
 from raylog.storage.stores.object_store import ObjectStore
 from raylog.storage.wals.wal import FlushPolicy
 from raylog.storage.wals.wal_entry import WalEntry
@@ -259,6 +260,20 @@ class ZoneWal:
         self._advance(lsn)
         self._work.set()
 
+    def holds_entries(self, last_lsn: Lsn) -> bool:
+        """Return whether any bucket still has entries of earlier writers, or this writer's up to ``last_lsn``."""
+        metas = (group.meta for bucket in self._buckets for group in bucket.groups())
+        return any(meta.durable_lsn < last_lsn if meta.cuts is None else meta.cuts for meta in metas)
+
+    async def wait_for_all_buckets(self, lsn: Lsn) -> None:
+        """Wait until every bucket stores the entry ``lsn``, which may never happen."""
+        while self._failure is None and any(bucket.held_lsn < lsn for bucket in self._buckets):
+            await self._progress.wait()
+
+    async def wait_for_trims(self) -> None:
+        for bucket in self._buckets:
+            await bucket.wait_for_trim()
+
     def set_bypass(self, *, is_on: bool) -> None:
         raise AssertionError("a zones WAL cannot be bypassed: it shares no disk with the bucket")
 
@@ -266,7 +281,7 @@ class ZoneWal:
         """Do nothing, because this WAL has no file server."""
 
     async def close(self) -> None:
-        while self._sender is not None and self._waiting and self._failure is None:
+        while self._sender is not None and any(entry.partition != NO_PARTITION for entry in self._waiting):
             await self._progress.wait()
         sender, self._sender = self._sender, None
         if sender is not None:

@@ -92,6 +92,6 @@ async def test_an_empty_place_where_a_wal_is_expected_is_refused(disk: PosixDisk
 async def test_another_leaders_folder_is_refused(disk: PosixDisk) -> None:
     await (await Writer(disk).open(1)).wal.close()
     stranger = Writer(disk)
-    stranger.wal._leader_id = LeaderId(2)
+    stranger.wal._fencing._leader_id = LeaderId(2)
     with pytest.raises(Exception, match="belongs to leader 1"):
         await stranger.open(2)

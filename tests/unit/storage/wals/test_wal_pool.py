@@ -52,7 +52,7 @@ class Pool:
     async def burst(self, size: int = BURST) -> None:
         """Fill some segments, and have all of them in the bucket."""
         for segment in [await self.acquire() for _ in range(size)]:
-            self.pool.retire(segment)
+            self.pool.retire(segment, SEGMENT_BYTES)
 
     async def until(self, reached: Callable[[], bool]) -> None:
         while not reached():
@@ -105,7 +105,7 @@ async def test_only_a_few_small_segments_take_what_is_kept_back_of_the_disk(
         assert pool.pool.acquire(1) is None
         await pool.change()
         assert pool.pool.free_bytes == 0 and len(pool.disk.names()) == 3
-        pool.pool.retire(live.pop(0))
+        pool.pool.retire(live.pop(0), SEGMENT_BYTES)
         live.append(await pool.acquire())
         assert live[-1].size_bytes == 4096 and len(pool.disk.names()) == 3
         pool.room_bytes = 1 << 30
@@ -137,7 +137,7 @@ async def test_earlier_writers_files_are_deleted_before_the_last_header_is_wiped
         async def flush_during(work: Callable[[], Any]) -> Any:
             if unflushed:
                 pool.pool.schedule_removal([earlier.name])
-                pool.pool.retire(unflushed.pop())
+                pool.pool.retire(unflushed.pop(), SEGMENT_BYTES)
             result = work()
             assert not earlier.exists() or bytes(last.read(0, 6)) == b"header"
             return result
@@ -147,7 +147,7 @@ async def test_earlier_writers_files_are_deleted_before_the_last_header_is_wiped
             pool.pool.schedule_removal(["set-aside"])
             first.close()
         else:
-            pool.pool.retire(first)
+            pool.pool.retire(first, SEGMENT_BYTES)
     assert not earlier.exists()
 
 
