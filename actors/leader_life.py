@@ -7,10 +7,11 @@ from typing import TYPE_CHECKING, Final
 from raylog.actors.compaction import RayCompactor
 from raylog.actors.controller_client import RayControllerClient
 from raylog.actors.process.large_heap import keep_collections_short, recovering
+from raylog.actors.release import FlushReports
 from raylog.actors.role import RoleSetup
 from raylog.gateway.leaders.leaders import LeaderSockets
 from raylog.gateway.leaders.peers import LeaderPeers
-from raylog.leader.leader import Leader
+from raylog.leader.leader import FLUSH_ON_CLOSE_S_MAX, Leader
 from raylog.model.errors import FencedError
 from raylog.model.ids import LeaderId
 from raylog.model.runtime.tasks import start_background
@@ -25,6 +26,11 @@ if TYPE_CHECKING:
 
 _WAITING_S: Final = 1.0
 """A leader whose bucket or WAL has been silent for this long may miss its heartbeats, because it cannot flush."""
+_RECOVERY_S_MAX: Final = 5.0
+"""How long a stop waits for a leader's recovery, without which it cannot flush."""
+_POLL_S: Final = 0.05
+_REPORT_S_MAX: Final = FLUSH_ON_CLOSE_S_MAX + 3.0
+"""When a closing leader reports at the latest. Its caller waits a little longer (``launcher.close_roles``)."""
 
 
 async def _nothing() -> None:
@@ -51,6 +57,7 @@ class LeaderLife:
     ) -> None:
         """``listener`` accepts connections from other nodes. It and ``secret`` are None in a single-node cluster."""
         self._setup = setup
+        self._leader_id = leader_id
         self._store = store
         self._controller = controller
         self._has_started = False
@@ -111,6 +118,16 @@ class LeaderLife:
     def is_waiting(self) -> bool:
         """Return whether the leader has a reason to send no heartbeats."""
         return not self._has_started or max(self._store.own.silent_s, self.leader.wal_health.stalled_s) > _WAITING_S
+
+    async def close(self) -> FlushReports:
+        """Stop serving, flush to the bucket, and close the WAL. Report the outcome in time even if a step hangs."""
+        leader, clock = self.leader, self._setup.clock
+        began_s = clock.monotonic()
+        while leader.describe_unflushed() is None and clock.monotonic() - began_s < _RECOVERY_S_MAX:
+            await clock.sleep(_POLL_S)
+        await asyncio.wait([start_background(leader.close())], timeout=began_s + _REPORT_S_MAX - clock.monotonic())
+        unflushed = leader.describe_unflushed()
+        return {} if unflushed is None else {int(self._leader_id): (int(leader.log_epoch), unflushed)}
 
     async def abort(self) -> None:
         """Stop at once, and release the leader's resources, in a process that continues without it."""

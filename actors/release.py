@@ -5,11 +5,13 @@ the bucket or a WAL. A command compares its own release with the one in Ray's Gl
 unpickles anything. That includes looking up an actor, whose class Ray unpickles.
 
 Every release must be able to recognise and stop a deployment of any other. These therefore never change: the keys in
-the GCS, the prefixes of the actors' names, their method ``close``, and the name ``raylog.version.RELEASE``.
+the GCS, the prefixes of the actors' names, their method ``close`` and the form of its result (``FlushReports``), and
+the name ``raylog.version.RELEASE``.
 """
 
 import asyncio
 from collections.abc import Sequence
+from contextlib import suppress
 from pkgutil import resolve_name
 from typing import Any, Final
 
@@ -21,8 +23,14 @@ from raylog.version import RELEASE
 RELEASE_NAME: Final = "raylog.version:RELEASE"
 _UNRECORDED: Final = "0.6.0 or earlier"
 """The releases that stored no number in the GCS."""
+_CLOSE_S_MAX: Final = 19.0
+"""Less than the 20 s after which a leader of 0.6.0 or earlier gives up its flush, and responds as after a success."""
 _GCS_S_MAX: Final = 30.0
 _WORKER_START_S_MAX: Final = 30.0
+
+type FlushReports = dict[int, tuple[int, str]]
+"""The result of ``close`` for an actor with leaders: by leader id, its log epoch and a description of the records that
+only its WAL has, which is empty after a flush. A leader that cannot tell is omitted."""
 
 
 def require_release(release: str, sender: str = "the deployment") -> None:
@@ -72,17 +80,24 @@ def refuse_foreign() -> None:
         require_own_state(ray_internals.kv_get(RELEASE_KEY, NAMESPACE))
 
 
-def close_foreign_actors(names: Sequence[str], timeout_s: float) -> None:
+def close_foreign_actors(names: Sequence[str], timeout_s: float) -> dict[str, object]:
     """Do what ``launcher.close_actors`` does, to the actors of another release. A task asks them to close, because
     their handles may crash the process that loads them. Whether or not it succeeds, they are then killed by id."""
     import ray
     from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
-    # Ray sends a nested function by value, so it runs with any release.
-    def ask_to_close(running: list[str]) -> None:
-        closing: list[Any] = [ray.get_actor(name, NAMESPACE).close.remote() for name in running]
-        ray.wait(closing, num_returns=len(closing), timeout=timeout_s)
+    from raylog.actors.asking import results_within
 
+    # Ray sends a nested function by value, so it runs with any release.
+    def ask_to_close(running: list[str], wait_s: float) -> dict[str, object]:
+        closing: dict[Any, str] = {ray.get_actor(name, NAMESPACE).close.remote(): name for name in running}
+        responses = {}
+        for done in ray.wait(list(closing), num_returns=len(closing), timeout=wait_s)[0]:
+            with suppress(ray.exceptions.RayError):
+                responses[closing[done]] = ray.get(done)
+        return responses
+
+    responses: dict[str, object] = {}
     context = ray.get_runtime_context()
     try:
         table = ray_internals.ActorTable(context.gcs_address, _GCS_S_MAX)
@@ -91,11 +106,13 @@ def close_foreign_actors(names: Sequence[str], timeout_s: float) -> None:
             here = NodeAffinitySchedulingStrategy(context.get_node_id(), soft=False)
             remote: Any = ray.remote
             task = remote(num_cpus=0, max_calls=1, max_retries=0, scheduling_strategy=here)(ask_to_close)
-            ray.wait([task.remote(running)], timeout=_WORKER_START_S_MAX + timeout_s)
+            asked = task.remote(running, min(timeout_s, _CLOSE_S_MAX))
+            responses = results_within([asked], _WORKER_START_S_MAX + timeout_s).get(asked, {})
         for actor in actors:
             table.kill(actor)
     except OSError as error:
         raise RetryError("Ray's head did not respond, so Raylog has not stopped: try again.") from error
+    return responses
 
 
 async def release_on(ray_id: str) -> str:

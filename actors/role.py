@@ -4,6 +4,7 @@ Logs and metrics never stop a role or a task. While their files cannot be writte
 metrics stay in memory.
 """
 
+import asyncio
 import os
 import re
 import resource
@@ -67,9 +68,12 @@ class RoleSetup:
 
     async def open_store(self, *, is_proven: bool = False) -> "BranchStore":
         """Open the cluster's bucket. ``is_proven`` means that the cluster has already used the bucket successfully, so
-        a rejected first request is not treated as a configuration error."""
-        from raylog.storage.stores.store_url import open_store
+        a rejected first request is not treated as a configuration error. Raises InvalidError on an unsafe mount."""
+        from raylog.actors.shared_bucket import require_safe_bucket
+        from raylog.storage.stores.store_url import local_folder, open_store
 
+        if (folder := local_folder(self.config.store)) is not None:
+            await asyncio.to_thread(require_safe_bucket, folder)
         return await open_store(
             self.config.store,
             clock=self.clock,

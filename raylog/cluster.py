@@ -14,9 +14,9 @@ from pathlib import Path
 from raylog.actors.startup.configuration import build_config, with_admin
 from raylog.actors.startup.joined_cluster import apply_settings, current_cluster
 from raylog.model.config import change
-from raylog.model.errors import InvalidError, RaylogError, RetryError
+from raylog.model.errors import InvalidError, RaylogError, RetryError, UnflushedError
 
-__all__ = ["InvalidError", "RaylogError", "RetryError", "find", "start", "stop"]
+__all__ = ["InvalidError", "RaylogError", "RetryError", "UnflushedError", "find", "start", "stop"]
 
 _LOG = logging.getLogger(__name__)
 
@@ -70,6 +70,10 @@ def find() -> str | None:
 
 def stop() -> None:
     """Stop Raylog on every node, as ``raylog stop`` does, or do nothing if it is not running. Ray keeps running, and
-    the bucket keeps its records. Raises InvalidError if Ray is unreachable."""
+    the bucket keeps its records.
+
+    Raises InvalidError if Ray is unreachable. Raises UnflushedError, once Raylog has stopped, if acknowledged records
+    may be only in a WAL.
+    """
     with current_cluster() as cluster:
         cluster.stop(_LOG.info)

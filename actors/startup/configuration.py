@@ -67,7 +67,6 @@ def build_config(
     _warn_of_unused_policy(config, warn, joins=joins)
     _warn_of_unusable_relay(config.relay, warn, joins=joins)
     config = with_default_wals(config)  # last, because it creates a folder
-    _warn_of_misnamed_wal(config, warn)
     for warning in file.warnings:
         warn(f"{config_file}: {warning}")
     if file.ignored:
@@ -108,17 +107,6 @@ def _warn_of_unused_policy(config: ClusterConfig, warn: Callable[[str], None], *
         warn("The scaling policy has no effect on a single node: use --address, or 'raylog lab simulate --policy'.")
     elif settings.raylog_scaling_nodes_max <= settings.raylog_scaling_nodes_min:
         warn("The scaling policy has no effect unless raylog.scaling.nodes.max is set above raylog.scaling.nodes.min.")
-
-
-def _warn_of_misnamed_wal(config: ClusterConfig, warn: Callable[[str], None]) -> None:
-    """The bucket records only a WAL class's name, so ``raylog.bucket.present`` takes this one for an object WAL."""
-    from raylog.storage.wals.wal_class import parse_wal_class
-
-    if parse_wal_class("object", config.wal["object"]).has_own_storage:
-        warn(
-            "Warning: The WAL class 'object' is not an object WAL, so backups and branches can omit its unflushed "
-            "records: declare this WAL under another name, and set raylog.wal to that name for its topics."
-        )
 
 
 def _warn_of_unusable_relay(folder: str, warn: Callable[[str], None], *, joins: bool) -> None:
@@ -171,9 +159,11 @@ def _check_acls_are_enforced(config: ClusterConfig) -> None:
 
 
 def _check_settings(config: ClusterConfig, warn: Callable[[str], None]) -> None:
-    """Validate store URLs, limits and broker settings before Ray starts. Raises InvalidError."""
+    """Validate store URLs, WAL classes, limits and broker settings before Ray starts. Raises InvalidError."""
     from raylog.storage.stores.store_url import local_folder
+    from raylog.storage.wals.wal_class import require_safe_classes
 
+    require_safe_classes(config.wal)
     local_folder(config.store)
     local_folder(config.follow or config.store)
     for conflict in conflicts(Limits.from_mapping(config.limits).by_name()):
@@ -312,7 +302,8 @@ def with_default_wals(config: ClusterConfig) -> ClusterConfig:
     """
 
     from raylog.storage.stores.store_url import local_folder
-    from raylog.storage.wals.wal_class import default_wal_folder, parse_wal_class
+    from raylog.storage.wals.default_wal import default_wal_folder, is_outside_volume
+    from raylog.storage.wals.wal_class import parse_wal_class
 
     def absolute(url: str) -> str:
         parts = urlsplit(url)
@@ -327,9 +318,16 @@ def with_default_wals(config: ClusterConfig) -> ClusterConfig:
         folder = Path(parts.path).resolve()
         if "file" not in wal:
             # Raylog never creates a mount point, which would hide a missing volume. This folder is not a mount point.
-            beside = default_wal_folder(folder)
-            beside.mkdir(parents=True, exist_ok=True)
-            wal["file"] = beside.as_uri()
+            default_folder = default_wal_folder(folder)
+            try:
+                default_folder.mkdir(parents=True, exist_ok=True)
+            except OSError as error:
+                raise InvalidError(
+                    f"The WAL's folder {default_folder} cannot be created ({error.strerror}): check the path and its "
+                    "permissions, or choose another folder with --wal file=file:///PATH."
+                ) from error
+            wal["file"] = default_folder.as_uri()
+            config = replace(config, has_outside_wal=is_outside_volume(folder))
     default = config.default_wal or ("file" if local else "object")
     if default not in wal:
         raise InvalidError(f"The default WAL class '{default}' is not declared: add --wal {default}=URL.")

@@ -143,6 +143,7 @@ def start_controller(config: ClusterConfig, users: Sequence[CredentialAlteration
     authenticate to each other across nodes.
     """
     from raylog.actors.ray_settings import role_options
+    from raylog.actors.shared_bucket import record_sole_machine
     from raylog.controller.metadata.deployments import new_deployment_id
     from raylog.protocol.handshake import ClusterSecret
 
@@ -150,6 +151,7 @@ def start_controller(config: ClusterConfig, users: Sequence[CredentialAlteration
     options = {} if is_alone else role_options(config.store, READY_TIMEOUT_S)
     deployment_id = new_deployment_id(SystemClock().wall_ms(), system_random())
     record_release()
+    record_sole_machine(config.store)
     return _create_controller(config, deployment_id, None if is_alone else ClusterSecret.new(), options, users)
 
 
@@ -300,7 +302,23 @@ def wait_until_serving(
     )
 
 
-def check_store(config: ClusterConfig, *, is_alone: bool = False) -> None:
+def _check_mounts(config: ClusterConfig, *, is_shared: bool) -> None:
+    """Raise InvalidError if this machine's mount of the bucket or a WAL is unsafe. Roles check their own nodes'."""
+    from raylog.storage.mounts import check_bucket_mount, wal_mount_problem
+    from raylog.storage.stores.store_url import local_folder
+    from raylog.storage.wals.wal_class import parse_wal_class
+
+    classes = [parse_wal_class(name, url) for name, url in config.wal.items()]
+    for url in (config.store, *(bucket for each in classes for bucket in each.buckets)) if is_shared else ():
+        if (folder := local_folder(url)) is not None:
+            check_bucket_mount(folder)
+    for wal_class in classes:
+        may_be_unused = wal_class.name == "file" != config.default_wal and local_folder(config.store) is not None
+        if wal_class.mount is not None and not may_be_unused and (problem := wal_mount_problem(wal_class.mount)):
+            raise InvalidError(f"WAL class '{wal_class.name}' cannot be used. {problem}")
+
+
+def check_store(config: ClusterConfig, *, is_alone: bool = False, is_one_machine: bool = False) -> None:
     """Verify that the bucket and the WALs are usable and, if the bucket is a backup, prepare it for its first start.
 
     The bucket must be reachable, must enforce conditional PUTs, and must not hold an incomplete branch. A standby
@@ -308,6 +326,7 @@ def check_store(config: ClusterConfig, *, is_alone: bool = False) -> None:
     another cluster.
 
     ``is_alone`` means that this is the only node, so the WALs that leaders need must also be present on this machine.
+    ``is_one_machine`` means that no other machine uses the bucket yet.
 
     Raises InvalidError if a check fails, and CorruptError if stored data is damaged.
     """
@@ -317,9 +336,8 @@ def check_store(config: ClusterConfig, *, is_alone: bool = False) -> None:
     from raylog.bucket.parent_link import check_parent_link
     from raylog.bucket.wal_owners import check_wals
     from raylog.model.limits import Limits
-    from raylog.storage.mounts import check_bucket_mount
     from raylog.storage.stores.store_selftest import self_test
-    from raylog.storage.stores.store_url import local_folder, open_store
+    from raylog.storage.stores.store_url import open_store
     from raylog.storage.wals.wal_class import check_buckets
 
     clock, rng, limits = SystemClock(), system_random(), Limits.from_mapping(config.limits)
@@ -337,6 +355,5 @@ def check_store(config: ClusterConfig, *, is_alone: bool = False) -> None:
                 await check_standby(store, config.follow, clock=clock, rng=rng, limits=limits)
             await repair_backup(store, clock=clock, rng=rng, limits=limits.log)
 
-    if (folder := local_folder(config.store)) is not None:
-        check_bucket_mount(folder)
+    _check_mounts(config, is_shared=not (is_alone or is_one_machine))
     asyncio.run(check())

@@ -26,7 +26,7 @@ from raylog.actors.ray_internals import (
     print_ray_errors_to_stderr,
     rejects_credentials,
 )
-from raylog.actors.release import close_foreign_actors, describe_foreign, is_foreign, refuse_foreign
+from raylog.actors.release import describe_foreign, is_foreign, refuse_foreign
 from raylog.actors.settings import (
     CONTROLLER_NAME,
     GATEWAY_PREFIX,
@@ -160,6 +160,9 @@ class JoinedCluster:
 
         Warnings about full disks and missing Ray settings go to ``warn``, or else to ``step``.
         """
+        from raylog.actors.shared_bucket import is_one_machine
+        from raylog.actors.startup.wal_move import with_moved_wal
+
         warn = warn or step
         self.require_absent()
         resolved = replace(config, run_dir=config.run_dir or tempfile.mkdtemp(prefix="raylog-"))
@@ -167,7 +170,9 @@ class JoinedCluster:
         self._run_dir.mkdir(parents=True, exist_ok=True)
         require_free_space(resolved, warn)
         step(f"checking the bucket {resolved.store}")
-        begin_in_thread(lambda: check_store(resolved), "store-check").result()  # the caller may run an event loop
+        # These run in threads, because the caller may run an event loop.
+        resolved = begin_in_thread(lambda: with_moved_wal(resolved, warn), "wal-move").result()
+        begin_in_thread(lambda: check_store(resolved, is_one_machine=is_one_machine()), "store-check").result()
         check()
         step("starting the controller, and gateways and leaders on every node")
         controller = start_controller(resolved, users, is_alone=False)
@@ -318,10 +323,14 @@ class JoinedCluster:
             )
 
     def stop(self, step: Step) -> None:
-        """Shut down every running role gracefully, whichever release it runs."""
-        from raylog.actors.launcher import close_actors, close_roles
+        """Shut down every running role gracefully, whichever release it runs. Raises UnflushedError at the end if
+        acknowledged records may be only in a WAL."""
+        from raylog.actors.startup.stopping import stop_foreign_roles, stop_roles
 
-        close_roles(step, close_foreign_actors if is_foreign() else close_actors)
+        if is_foreign():
+            stop_foreign_roles(step)
+        else:
+            stop_roles(step, self.settings())
 
     def require_stoppable(self) -> None:
         """Raise NotFoundError if there is no deployment of any release."""

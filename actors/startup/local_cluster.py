@@ -30,6 +30,8 @@ from raylog.actors.startup.deployment import (
     wait_until_serving,
 )
 from raylog.actors.startup.ray_start import check_processes, end_processes, start_ray
+from raylog.actors.startup.stopping import require_empty_wals, stop_roles
+from raylog.actors.startup.wal_move import with_moved_wal
 from raylog.actors.this_node import NODE_LABEL
 from raylog.model.config import ClusterConfig, HostPort
 from raylog.model.errors import InvalidError, RetryError
@@ -104,6 +106,7 @@ class LocalCluster:
             _require_free(registry_address(self.config, binds[0].port), "--registry-port")
         self._lock = _lock_folder(self.config.store)
         require_free_space(self.config, step)
+        self.config = with_moved_wal(self.config, step)
         Path(self.config.run_dir).mkdir(parents=True, exist_ok=True)
         step(f"checking the bucket {self.config.store}")
         checked = begin_in_thread(lambda: check_store(self.config, is_alone=True), "store-check")
@@ -169,18 +172,19 @@ class LocalCluster:
 
         Roles that have not started yet are killed. A KeyboardInterrupt stops everything immediately. If an essential
         Ray process has exited, the roles cannot be asked to close, so all processes are killed without flushing.
+
+        Raises UnflushedError at the end if acknowledged records may be only in a WAL.
         """
         import ray
 
         try:
             check_processes()
             if ray.is_initialized():
-                from raylog.actors.launcher import close_roles
-
-                self._while_ray_lives(lambda: close_roles(step))
+                self._while_ray_lives(lambda: stop_roles(step, self.config))
         except RetryError, ray.exceptions.RayError:  # A Ray call may fail before the exit is detected.
             step("killing all processes")
             end_processes(lambda: all(map(_is_free, bind_addresses(self.config))))
+            require_empty_wals(self.config)
         finally:
             ray.shutdown()
             if self._lock >= 0:

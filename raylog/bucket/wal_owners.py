@@ -31,9 +31,9 @@ from raylog.storage.keys import slot_key
 from raylog.storage.stores.backup_view import BackupView, is_unfinished
 from raylog.storage.stores.object_store import ObjectStore
 from raylog.storage.stores.store_url import local_folder
+from raylog.storage.wals.default_wal import default_wal_folder
 from raylog.storage.wals.wal_class import (
     WalClass,
-    default_wal_folder,
     leader_folder,
     leaders_on,
     open_buckets,
@@ -88,6 +88,21 @@ async def check_wals(
             missing = sum(found.leader_id == leader_id and found.exists is False for found in findings)
             if missing > len(wal_class.buckets) // 2 and await claimant(leader_id).has_used_wal():
                 raise _missing(wal_class, leader_id)
+
+
+async def has_every_wal(store: ObjectStore, wal_class: WalClass, *, clock: Clock, rng: Random) -> bool:
+    """Return whether a file class's folder on this machine has the WAL of every leader that has used the class, and
+    none of another cluster."""
+    store = BackupView(store)
+    leaders = _leaders_of(wal_class, await _metadata(store, clock, rng))
+    identity = await read_identity(store)
+    async with _locations(wal_class, leaders, clock, rng, skipped=()) as locations:
+        for leader_id, location in locations:
+            claimant = Claimant(store, identity, leader_id, clock=clock, rng=rng, limits=LogLimits())
+            exists = (await _inspect(claimant, location)).exists
+            if exists is None or (not exists and await claimant.has_used_wal()):
+                return False
+    return True
 
 
 async def _inspect(claimant: Claimant, location: WalLocation) -> _Finding:
@@ -188,7 +203,7 @@ async def removing_default_wal(
     store: ObjectStore, *, clock: Clock, rng: Random, note: Callable[[str], None]
 ) -> AsyncIterator[None]:
     """A context manager that deletes a stopped cluster's WAL after the ``with`` block has deleted its local bucket. It
-    handles only the default WAL directory, which ``raylog serve`` creates next to the bucket.
+    handles only the default WAL directory, which ``raylog serve`` creates.
 
     Other clusters' folders and unrelated files in that directory are kept. If the directory cannot be removed, ``note``
     is called with a message for the operator.
@@ -201,7 +216,7 @@ async def removing_default_wal(
     own = []
     for leader_id in leaders_on(mount):
         claimant = Claimant(store, identity, leader_id, clock=clock, rng=rng, limits=LogLimits())
-        with contextlib.suppress(ForeignWalError, CorruptError):
+        with contextlib.suppress(ForeignWalError, CorruptError, RetryError):
             await Ownership(_folder_location("file", mount, leader_id), claimant).check()
             own.append(mount / leader_folder(leader_id))
     yield

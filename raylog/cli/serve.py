@@ -15,6 +15,7 @@ from raylog.cli.console import open_console, reserve_address
 from raylog.cli.interrupts import InterruptedStartError, Interrupts
 from raylog.compiled import FINDER
 from raylog.model.config import ClusterConfig, HostPort
+from raylog.model.errors import UnflushedError
 from raylog.model.runtime.clock import SystemClock
 from raylog.model.security import OPEN, CredentialAlteration, ListenerSecurity
 from raylog.model.settings.listener_keys import LISTENERS
@@ -60,7 +61,8 @@ def serve(
     """Run Raylog in the foreground until Ctrl-C, on this machine or on a Ray cluster (--address).
 
     All state is stored in the bucket, except that a file WAL holds the last few seconds of writes in its own directory.
-    Restart with the same bucket and WAL to recover every acknowledged record, offset and topic.
+    Restart with the same bucket and WAL to recover every acknowledged record, offset and topic. The command
+    exits with status 1 if it cannot flush the WALs to the bucket when it stops.
     """
     config, users = with_admin(cluster_config(**settings, console=console, joins=address is not None), os.environ)
     if address is None:
@@ -103,10 +105,11 @@ def _until_interrupted(
     def step(text: str) -> None:
         console.print(f"[dim]{clock.monotonic() - begun:5.1f} s[/dim]  {text}")
 
-    exit_code = 0
+    exit_code, has_started, is_asked_to_stop = 0, False, False
     try:
         with needing_head():
             config, nodes = start(step, interrupts.check)
+        has_started = True
         interrupts.install()
         if bound is not None:
             bootstrap = ",".join(_addresses(listeners_of(config)[0], nodes))
@@ -114,6 +117,7 @@ def _until_interrupted(
         announce(console, config, nodes, "  (Ctrl-C stops it)", page="" if door is None else door.url)
         while not interrupts.wait(_POLL_INTERVAL_S):
             cluster.check()
+        is_asked_to_stop = True
     except InterruptedStartError, SystemExit:
         # During its startup, Ray turns SIGTERM into SystemExit.
         exit_code = interrupts.exit_code
@@ -122,8 +126,14 @@ def _until_interrupted(
         step("stopping")
         if door is not None:
             door.close()
-        with needing_head():
-            cluster.stop(step)
+        try:
+            with needing_head():
+                cluster.stop(step)
+        except UnflushedError as error:
+            if is_asked_to_stop:
+                raise
+            if has_started:  # the command fails anyway, and this must not hide why
+                step(escape(str(error)))
     step("stopped during startup" if exit_code else "stopped")
     return exit_code
 

@@ -150,7 +150,7 @@ class LocalLab:
     def _upgrade(self) -> None:
         """Stop Raylog, restart Ray on the running nodes with this version, and start Raylog again."""
         running = [name for name, node in self._nodes.items() if node.family()]
-        self._ray.raylog("stop", "--address", self._ray.address)
+        self._ray.raylog("stop", "--address", self._ray.address, check=False)  # the next start recovers the WALs
         self._ray.close()
         shutil.rmtree(self._folder / GCS_FOLDER)  # otherwise Ray would wait for the killed nodes
         self._ray.run_version(None)

@@ -10,10 +10,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from raylog.model.errors import InvalidError
 from raylog.model.runtime import system
-from raylog.model.runtime.logs import role_logger
 
-_LOG: Final = role_logger("store")
 _NFS: Final = ("nfs", "nfs4")
 _OTHERS: Final = ("beegfs", "ceph", "cifs", "gpfs", "lustre", "smb3", "smbfs", "wekafs")
 _IN_USER_SPACE: Final = ("fuse.ceph-fuse", "fuse.glusterfs", "fuse.juicefs", "fuse.sshfs")
@@ -55,6 +54,16 @@ class NetworkMount:
         }
         return ",".join(filter(is_missing.get, is_missing)) if self.direct_flag else ""
 
+    @property
+    def wal_problem(self) -> str:
+        """Why a file WAL must not use this mount, with the remedy, or an empty string."""
+        if not self.is_nfs or not (soft := self.options & {"soft", "softerr"}):
+            return ""
+        return (
+            f"The NFS mount {self.point} has the option '{min(soft)}', with which a WAL can lose acknowledged records: "
+            "unmount it, and mount it with '-o hard'."
+        )
+
 
 def network_mount(path: Path) -> NetworkMount | None:
     """Return the network mount that contains ``path``, or None if it is local. The path need not exist. Blocking."""
@@ -69,14 +78,25 @@ def network_mount(path: Path) -> NetworkMount | None:
     return NetworkMount(point=Path(point), kind=kind, options=frozenset(options.split(",")))
 
 
+def is_mount_point(path: Path) -> bool:
+    """Return whether a volume is mounted at this resolved path. Only the mount table shows a bind mount from the same
+    file system."""
+    return os.path.ismount(f"{path}/.") or any(point == str(path) for point, _, _ in system.mount_table())
+
+
 def check_bucket_mount(folder: Path) -> None:
-    """Warn at startup if a directory bucket's mount lacks an option. A cluster on one machine is safe without them."""
+    """Raise InvalidError unless this machine may share the directory bucket in ``folder`` with others."""
     if (mount := network_mount(folder)) is not None and mount.missing_bucket_options:
-        _LOG.warning(
-            "The NFS mount %s can hide other machines' changes to the bucket: mount it with '-o %s' on every machine.",
-            mount.point,
-            mount.missing_bucket_options,
+        raise InvalidError(
+            f"The NFS mount {mount.point} can hide other machines' changes to the bucket {folder}: unmount it, and "
+            f"mount it with '-o {mount.missing_bucket_options}' on every machine."
         )
+
+
+def wal_mount_problem(folder: Path) -> str:
+    """Return why a file WAL must not be in ``folder``, with the remedy, or an empty string."""
+    mount = network_mount(folder)
+    return "" if mount is None else mount.wal_problem
 
 
 def refresh_folder(folder: Path) -> None:

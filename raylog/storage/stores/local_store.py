@@ -176,6 +176,10 @@ class FileRanges:
 
 
 TEMP_FOLDER = ".raylog-tmp"
+WAL_FOLDER = ".raylog-wal"
+"""Holds the default WAL of a bucket that is a mount point (``raylog.storage.wals.default_wal``)."""
+_HIDDEN: Final = (f"{TEMP_FOLDER}/", f"{WAL_FOLDER}/", f"{WAL_FOLDER}.draft/", "lost+found/")
+"""The folders that hold no objects. Only root may read the last, which a volume's file system creates."""
 _LIST_CHUNK = 1000
 _INLINE_READ_BYTES_MAX = 1 << 20
 """The largest range that is read on the event loop. It takes 0.2 ms."""
@@ -263,7 +267,7 @@ class LocalStore:
 
     async def list(self, prefix: str, *, start_after: str = "") -> AsyncIterator[ObjectMeta]:
         folder, _, _ = prefix.rpartition("/")
-        if folder and not is_key(folder):
+        if folder and (not is_key(folder) or prefix.startswith(_HIDDEN)):
             return
         walk = _walk(self._root / folder, f"{folder}/" if folder else "", prefix, start_after, is_nfs=self._is_nfs)
         while chunk := await self._run(lambda: list(islice(walk, _LIST_CHUNK))):
@@ -341,8 +345,8 @@ class LocalStore:
 
     def _path(self, key: str) -> Path:
         check_key(key)
-        if key.partition("/")[0] == TEMP_FOLDER:
-            raise InvalidError(f"The object key {key!r} is inside the store's own folder {TEMP_FOLDER}.")
+        if (top := f"{key.partition('/')[0]}/") in _HIDDEN:
+            raise InvalidError(f"The object key {key!r} is inside the store's own folder {top[:-1]}.")
         return self._root / key
 
     def _put_now(self, key: str, body: Sequence[Buffer], *, overwrite: bool, past_cache: bool) -> None:
@@ -457,7 +461,7 @@ def _walk(folder: Path, folder_key: str, prefix: str, start_after: str, *, is_nf
     for key, entry in children:
         if key.endswith("/"):
             skipped = key < start_after and not start_after.startswith(key)
-            if not skipped and key != f"{TEMP_FOLDER}/" and (key.startswith(prefix) or prefix.startswith(key)):
+            if not skipped and key not in _HIDDEN and (key.startswith(prefix) or prefix.startswith(key)):
                 yield from _walk(Path(entry.path), key, prefix, start_after, is_nfs=is_nfs)
         elif key.startswith(prefix) and key > start_after:
             try:

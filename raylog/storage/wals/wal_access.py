@@ -12,9 +12,11 @@ from concurrent.futures import Future
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from raylog.model.errors import RetryError
 from raylog.model.runtime import system
 from raylog.model.runtime.clock import Clock
 from raylog.storage.disk_room import write_unless_full
+from raylog.storage.mounts import wal_mount_problem
 from raylog.storage.wals.wal_disk import PosixDisk
 from raylog.storage.wals.wal_pool import Offload
 
@@ -51,7 +53,7 @@ class TimedOffload:
 
 
 def is_usable(mount: Path, folder: str) -> bool:
-    """Return whether the volume accepts a write, and has the WAL in ``folder``, unless that is empty. Blocking.
+    """Return whether the volume is safely mounted, accepts a write, and has the WAL in ``folder``, if any. Blocking.
 
     The folder tells the volume from its empty mount point. A full volume counts as usable, because it is full for all
     nodes.
@@ -60,9 +62,9 @@ def is_usable(mount: Path, folder: str) -> bool:
         if folder:
             PosixDisk(mount, folder).read_fence()
         write_unless_full(lambda: _write_probe(mount / f".probe-{secrets.token_hex(8)}"))
-    except OSError:
+    except OSError, RetryError:
         return False
-    return True
+    return not wal_mount_problem(mount)
 
 
 def _write_probe(path: Path) -> None:

@@ -179,12 +179,10 @@ async def open_buckets(urls: Iterable[str], clock: Clock, rng: Random) -> list[O
 
 async def check_buckets(classes: Mapping[str, str], clock: Clock, rng: Random) -> None:
     """Test at startup that the buckets of every ``zones`` WAL class support conditional PUTs. Raises InvalidError if
-    one does not. Two other problems only cause a warning:
+    one does not, or if ``require_safe_classes`` does.
 
-    - A bucket does not respond. A cluster must be able to start while a zone is down.
-    - Most of a class's buckets share a zone. The cluster must be able to start in order to move its topics elsewhere.
-
-    The warnings are whole sentences, because the starting command prints them without log fields.
+    A bucket that does not respond only causes a warning, because a cluster must be able to start while a zone is down.
+    The warning is a whole sentence, because the starting command prints it without log fields.
     """
 
     async def check(url: str) -> None:
@@ -196,16 +194,28 @@ async def check_buckets(classes: Mapping[str, str], clock: Clock, rng: Random) -
         finally:
             await store.close()
 
-    parsed = [parse_wal_class(name, url) for name, url in classes.items()]
-    for wal_class in parsed:
-        if zone := _zone_with_majority(wal_class.buckets):
-            _LOG.warning(
-                "Most buckets of WAL class %s are in the zone %s, so losing that zone can lose acknowledged records: "
-                "move its topics to a class with a bucket in each of three zones.",
-                wal_class.name,
-                zone,
+    require_safe_classes(classes)
+    buckets = [bucket for name, url in classes.items() for bucket in parse_wal_class(name, url).buckets]
+    await in_parallel(check, buckets, concurrency=5)
+
+
+def require_safe_classes(classes: Mapping[str, str]) -> None:
+    """Raise InvalidError if a WAL class could lose records that its type promises to keep."""
+    for name, url in classes.items():
+        wal_class = parse_wal_class(name, url)
+        # The bucket records only a class's name, so ``raylog.bucket.present`` takes this one for an object WAL.
+        if name == "object" and wal_class.has_own_storage:
+            raise InvalidError(
+                f"The WAL class 'object' is a {wal_class.kind} WAL, whose unflushed records backups and branches would "
+                "omit: declare it under another name, and set raylog.wal to that name for its topics. If a cluster has "
+                "run like this, first flush that WAL: start its former release, and stop it cleanly."
             )
-    await in_parallel(check, [bucket for wal_class in parsed for bucket in wal_class.buckets], concurrency=5)
+        if zone := _zone_with_majority(wal_class.buckets):
+            raise InvalidError(
+                f"Most buckets of WAL class '{name}' are in the zone {zone}, whose loss would lose acknowledged "
+                "records: list buckets in different zones. If a cluster has used the class, stop it, and copy all "
+                "objects of each replaced bucket to its successor, as with 'aws s3 sync'."
+            )
 
 
 def _zone_with_majority(buckets: Sequence[str]) -> str | None:
@@ -235,11 +245,6 @@ def leaders_on(mount: Path) -> list[LeaderId]:
     """Return the leaders that have a folder on this mount."""
     numbers = (folder.name.removeprefix("leader-") for folder in mount.glob("leader-*"))
     return sorted(LeaderId(int(number)) for number in numbers if number.isdecimal())
-
-
-def default_wal_folder(bucket: Path) -> Path:
-    """Return the folder of a local bucket's default file WAL."""
-    return bucket.with_name(bucket.name + "-wal")
 
 
 def object_wals(classes: Mapping[str, str], default_wal: str = "", store_url: str = "") -> dict[str, FlushPolicy]:

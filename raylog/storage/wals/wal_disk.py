@@ -7,7 +7,7 @@ Every implementation follows these rules:
 - Until ``sync`` has returned, writes may be lost, partially and in any order.
 - ``read_fence``, ``names`` and ``open`` show everything that other machines have made durable. On NFS, they bypass the
   client's caches, whatever the mount's options. Other file systems must show such changes when a file is opened.
-- Calls block, may run in a worker thread, and raise ``OSError``.
+- Calls block, may run in a worker thread, and raise ``OSError``. An unsafe mount is refused with ``RetryError``.
 """
 
 import contextlib
@@ -19,6 +19,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Protocol
 
+from raylog.model.errors import RetryError
 from raylog.model.runtime import system
 from raylog.model.runtime.buffers import Buffer
 from raylog.storage.gathered_write import write_at, write_piece
@@ -185,8 +186,10 @@ class PosixDisk:
 
     def _inspect_mount(self) -> int:
         """Determine the kind of mount, and return ``_nfs_flag``. Each attempt to open the WAL repeats this, because the
-        volume may be mounted late."""
+        volume may be mounted late. Raises RetryError on an unsafe mount, so that the leader waits or moves."""
         found = network_mount(self.folder)
+        if found is not None and found.wal_problem:
+            raise RetryError(found.wal_problem)
         self.is_remote = found is not None
         self._direct_flag = 0 if found is None else found.direct_flag
         if self._direct_flag:

@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from functools import partial
 from itertools import takewhile
 
-from raylog.model.errors import CorruptError, FencedError, reading
+from raylog.model.errors import CorruptError, FencedError, RetryError, reading
 from raylog.model.ids import LeaderId, LogEpoch, Lsn
 from raylog.storage.wals.wal_disk import SegmentFile, WalDisk, aside, is_set_aside
 from raylog.storage.wals.wal_entry import WalEntry
@@ -110,6 +110,15 @@ def find_leftovers(disk: WalDisk, leader_id: LeaderId, epoch: LogEpoch) -> Lefto
         aside_names=(*filter(is_set_aside, found), *map(aside, blank_names)),
         newest=newest,
     )
+
+
+def has_entries(disk: WalDisk) -> bool:
+    """Return whether a WAL that no writer is using may have entries, flushed or not. This call blocks."""
+    try:
+        segments = [_inspect_segment(disk, name) for name in disk.names() if epoch_of(name) is not None]
+    except OSError, CorruptError, RetryError:
+        return True
+    return any(segment is not None and segment.header.generation for segment in segments)
 
 
 def _inspect_segment(disk: WalDisk, name: str) -> _OldSegment | None:

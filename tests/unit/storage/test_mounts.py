@@ -2,14 +2,17 @@
 
 import os
 import threading
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
 
+from raylog.model.errors import InvalidError, RetryError
 from raylog.model.runtime import system
 from raylog.storage.mounts import check_bucket_mount, network_mount, refresh_folder
 from raylog.storage.stores.local_store import TEMP_FOLDER, LocalStore
-from tests.harness.logs import logged_by
+from raylog.storage.wals.wal_access import is_usable
+from raylog.storage.wals.wal_disk import PosixDisk
 
 
 def mount(monkeypatch: pytest.MonkeyPatch, *rows: tuple[Path, str, str]) -> None:
@@ -38,10 +41,21 @@ def test_the_innermost_visible_mount_decides(tmp_path: Path, monkeypatch: pytest
         ("cifs", "rw", ""),
     ],
 )
-def test_startup_names_a_buckets_missing_options(tmp_path, monkeypatch, caplog, kind, options, advice) -> None:
+def test_a_shared_bucket_needs_its_options(tmp_path, monkeypatch, kind, options, advice) -> None:
     mount(monkeypatch, (tmp_path, kind, options))
-    check_bucket_mount(tmp_path / "bucket")
-    assert advice in caplog.text and bool(advice) == bool(logged_by(caplog, "mounts"))
+    with pytest.raises(InvalidError, match=advice) if advice else nullcontext():
+        check_bucket_mount(tmp_path / "bucket")
+
+
+@pytest.mark.parametrize(
+    ("kind", "options", "is_safe"),
+    [("nfs4", "soft", False), ("nfs", "softerr", False), ("nfs4", "hard,softreval", True), ("cifs", "soft", True)],
+)
+def test_no_node_uses_a_wal_on_a_soft_mount(tmp_path, monkeypatch, kind, options, is_safe) -> None:
+    mount(monkeypatch, (tmp_path, kind, options))
+    assert is_usable(tmp_path, "") is is_safe
+    with nullcontext() if is_safe else pytest.raises(RetryError, match="'-o hard'"):
+        PosixDisk(tmp_path, "leader-000001").read_owner()
 
 
 def test_a_missing_folder_is_looked_up_again_from_its_nearest_ancestor(tmp_path, monkeypatch) -> None:

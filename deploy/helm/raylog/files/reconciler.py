@@ -459,7 +459,7 @@ class Release:
         return False
 
     def stop_raylog(self) -> None:
-        """Flush the WALs to the bucket, with the head's own code. If that fails, the records stay in the WALs."""
+        """Flush the WALs to the bucket, with the head's own code. Continue after a failure: the WALs stay."""
         command = ["ray", "job", "submit", f"--address=http://{self.name}-head-svc:8265", "--", "raylog", "stop"]
         environment = os.environ | {"RAY_AUTH_MODE": "token", "RAY_AUTH_TOKEN_PATH": str(RAY_TOKEN)}
         with suppress(subprocess.TimeoutExpired):

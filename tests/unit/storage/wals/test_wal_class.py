@@ -1,6 +1,7 @@
 """WAL classes by URL: what each parameter sets, and one clear sentence for each mistake."""
 
 import os
+from contextlib import nullcontext
 from pathlib import Path
 from random import Random
 from unittest.mock import AsyncMock
@@ -61,14 +62,21 @@ async def test_buckets_that_overwrite_are_refused_and_one_that_is_away_is_not(
         await check_buckets(classes, SystemClock(), Random(0))
 
 
-@pytest.mark.parametrize(("zones", "warns"), [("456", False), ("454", True), ("44556", False), ("44456", True)])
-async def test_a_class_that_would_not_survive_a_zone_starts_with_a_warning(
-    zones: str, warns: bool, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+@pytest.mark.parametrize(("zones", "is_safe"), [("456", True), ("454", False), ("44556", True), ("44456", False)])
+async def test_a_class_that_would_not_survive_a_zone_is_refused(
+    zones: str, is_safe: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(wal_class, "open_store", lambda _, **options: open_store("memory://", **options))
     buckets = ",".join(f"s3://wal-{number}--use1-az{zone}--x-s3" for number, zone in enumerate(zones))
-    await check_buckets({"swift": f"zones:{buckets}"}, SystemClock(), Random(0))
-    assert ("Most buckets of WAL class swift are in the zone use1-az4" in caplog.text) is warns
+    with nullcontext() if is_safe else pytest.raises(InvalidError, match="'swift' are in the zone use1-az4"):
+        await check_buckets({"swift": f"zones:{buckets}"}, SystemClock(), Random(0))
+
+
+@pytest.mark.parametrize("url", ["file:///wal", "zones:s3://a,s3://b,s3://c"])
+def test_only_an_object_wal_may_be_named_object(url: str) -> None:
+    wal_class.require_safe_classes({"object": "object:?interval_ms=15", "fast": url})
+    with pytest.raises(InvalidError, match="declare it under another name"):
+        wal_class.require_safe_classes({"object": url})
 
 
 def test_a_class_in_several_buckets() -> None:
