@@ -21,7 +21,7 @@ def is_one_machine() -> bool:
     """Return whether all nodes of this process's Ray cluster have one address."""
     import ray
 
-    nodes: list[dict[str, object]] = ray.nodes()  # type: ignore[no-untyped-call]
+    nodes: list[dict[str, object]] = ray.nodes()
     return len({node["NodeManagerAddress"] for node in nodes if node["Alive"]}) == 1
 
 

@@ -92,7 +92,7 @@ def _newest_reports(names: Sequence[str], responses: Iterable[tuple[str, object]
                 reports = {}
             elif response is None:  # 0.6.0 and earlier only respond, and not in time if the flush hangs
                 reports = {leader_id: (0, "")}
-        newest |= {id_: report for id_, report in reports.items() if report[0] >= newest.get(id_, report)[0]}
+        newest |= {id_: report for id_, report in reports.items() if report[0] >= newest.get(id_, (0, ""))[0]}
     return newest
 
 

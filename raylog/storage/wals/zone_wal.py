@@ -14,7 +14,7 @@ recovery (``zone_format``).
 - B exposes recovered records (``zone_recovery``) only after a majority has stored B's claim. So all later writers
   recover the same entries of A.
 - A bucket that belongs to another cluster (``wal_owner``) is never written to, and counts as unavailable.
-- Objects are deleted once their entries are flushed, except the newest ones (``raylog.leader.flush.wal_sweeper``).
+- Objects are deleted once their entries are flushed, except the newest ones (``raylog.leader.wal_sweeper``).
 """
 
 import asyncio
@@ -29,7 +29,6 @@ from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.clock import Clock, Random
 from raylog.model.runtime.logs import RoleLogger, fields, role_logger
 from raylog.model.runtime.tasks import gather, start_background, wait_and_discard
-from raylog.storage.append_times import NO_PARTITION
 from raylog.storage.stores.object_store import ObjectStore
 from raylog.storage.wals.wal import FlushPolicy
 from raylog.storage.wals.wal_entry import WalEntry
@@ -281,7 +280,7 @@ class ZoneWal:
         """Do nothing, because this WAL has no file server."""
 
     async def close(self) -> None:
-        while self._sender is not None and any(entry.partition != NO_PARTITION for entry in self._waiting):
+        while self._sender is not None and self._waiting and self._failure is None:
             await self._progress.wait()
         sender, self._sender = self._sender, None
         if sender is not None:
