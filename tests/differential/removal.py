@@ -66,7 +66,7 @@ class Removal:
         rng = self._rng
         # The age of a record without a timestamp depends on the other records in its segment.
         ages_ms = (LONG_MAX,) if topic.times == "odd" else (*[HOUR_MS] * 4, DAY_MS, 2**31, LONG_MAX)
-        by_time = {"cleanup.policy": "delete", "retention.ms": rng.choice(ages_ms), "segment.ms": 1}
+        by_time = {"cleanup.policy": "delete", "retention.ms": rng.choice(ages_ms)}
         sizes_bytes = (0, 0, 1, 2**32, LONG_MAX) if topic.was_recompressed else (0, 1, 500, 2000)
         by_size = {"cleanup.policy": "delete", "retention.bytes": rng.choice(sizes_bytes)}
         lag_ms = rng.choice((0, rng.choice(ages_ms)))

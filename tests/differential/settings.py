@@ -12,8 +12,9 @@ DAY_MS = 24 * HOUR_MS
 BATCH_BYTES_MAX = 1000
 
 KEEP_EVERYTHING = {"retention.ms": "-1", "retention.bytes": "-1", "min.compaction.lag.ms": str(LONG_MAX)}
-SEGMENT_PER_BATCH = {"segment.index.bytes": "12", "index.interval.bytes": str(INT_MAX)}
-"""Kafka's time index is then always full, so that each batch starts a segment."""
+SEGMENT_PER_BATCH = {"segment.index.bytes": "12", "index.interval.bytes": str(INT_MAX), "segment.ms": "1"}
+"""Kafka's time index is then always full, so that each batch starts a segment. Raylog has no such index, and needs the
+short ``segment.ms`` from the first append on, or it would keep a backfill's batches together."""
 
 _CODECS = ("producer", "uncompressed", "gzip", "snappy", "lz4", "zstd")
 _EFFECTIVE = {

@@ -107,7 +107,8 @@ class Topics:
         self._describe(self.place()[0].name)
 
     def alter(self) -> None:
-        self.configure(self.current(self.place()[0]), effective_settings(self._rng))
+        topic = self.current(self.place()[0])
+        self.configure(topic, effective_settings(self._rng) | (SEGMENT_PER_BATCH if topic.can_remove else {}))
 
     def configure(self, topic: Topic, settings: Mapping[str, str]) -> None:
         api = self._rng.choice((Api.ALTER_CONFIGS, Api.INCREMENTAL_ALTER_CONFIGS))
