@@ -69,6 +69,7 @@ from raylog.protocol.relay.relay import Relay
 from raylog.protocol.transport.frame_memory import FrameMemory
 from raylog.protocol.transport.node_listener import OtherNodes
 from raylog.protocol.transport.sockets import bound_socket
+from raylog.storage.beacons import Beacon
 from raylog.storage.reads.block_cache import BlockCache
 from raylog.storage.stores.object_store import ObjectStore
 from raylog.storage.wals.wal import FlushPolicy
@@ -159,6 +160,8 @@ class Gateway:
         self._limits = limits
         self._usage = usage
         self._controller_keeper = controller_keeper
+        has_beacon = other_nodes is not None and controller_keeper is None and place.index == 0
+        self._beacon = Beacon(store, place.node_id) if has_beacon else None
         self._gcs_responds = gcs_responds
         self._address = address
         self._place = place
@@ -485,8 +488,12 @@ class Gateway:
 
     def _start_heartbeats(self, watch: ControllerWatch | None) -> None:
         place, clock, limits = self._place, self._clock, self._limits.controller
+        if (beacon := self._beacon) is not None:
+            self._start_task(beacon.run())
         self._start_task(
-            send_heartbeats(self._controller, place.node_id, place.index, watch=watch, clock=clock, limits=limits)
+            send_heartbeats(
+                self._controller, place.node_id, place.index, watch=watch, beacon=beacon, clock=clock, limits=limits
+            )
         )
 
     def _require_own_ports(self, table: RoutingTable) -> None:

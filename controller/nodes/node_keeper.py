@@ -191,7 +191,7 @@ class NodeKeeper:
         while True:
             self._wake_evacuation.clear()
             planned, rules = self._metadata.planned, self._context.rules
-            self._metadata.submit(evacuate(planned, rules.nodes, self._leaders.watch.is_live))
+            self._metadata.submit(evacuate(planned, rules.nodes, self._leaders.watch.is_usable))
             due, self._wal_changes = self._wal_changes, {}
             for topic in map(planned.topics.get, due):
                 if topic is not None and topic.next_wal:

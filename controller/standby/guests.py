@@ -57,8 +57,11 @@ class GuestLauncher:
         return False
 
     async def ping_leader(self, leader_id: LeaderId) -> ProcessId | None:
+        post = self.hosts.get(leader_id)
+        if post is None or all(node.start_id != post.start_id for node in self.context.nodes):
+            return None  # a guest on a node without the bucket would be excused for its recovery
         with suppress(RetryError):
-            if (post := self.hosts.get(leader_id)) and (await self._reserves.guests(post)).get(leader_id):
+            if (await self._reserves.guests(post)).get(leader_id):
                 return post
         return None
 
@@ -70,7 +73,9 @@ class NodesWithoutRay:
     """Implements ``NodeProbe``, ``GatewayKeeper`` and ``NodeLauncher``. Metadata omits a broker that fails, but
     gateways are started and stopped only by the head's controller, after the hand-back."""
 
-    def __init__(self, survey: Survey) -> None:
+    def __init__(self, reserves: Reserves, posts: Sequence[Post], survey: Survey) -> None:
+        self._reserves = reserves
+        self._posts = posts
         self._survey = survey
         self._heads = {node.name for node in survey.nodes if node.is_head}
 
@@ -78,6 +83,9 @@ class NodesWithoutRay:
         return node not in self._heads and await self._survey.answers(node)
 
     async def reaches_bucket(self, node: str) -> bool:
+        with suppress(RetryError):
+            if (post := next((post for post in self._posts if post.node == node), None)) is not None:
+                return await self._reserves.probe_bucket(post)
         return True
 
     async def reaches_wal(self, node: str, wal_class: str, leader_id: LeaderId | None) -> bool | None:

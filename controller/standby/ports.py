@@ -17,11 +17,22 @@ class Reserves(Protocol):
         """Return whether the head responds to the reserve."""
         ...
 
+    async def probe_bucket(self, reserve: Post) -> bool:
+        """Return whether the bucket responds to the reserve."""
+        ...
+
     async def host(self, reserve: Post, leader_id: LeaderId, wal_class: str) -> None:
         """Start a guest, without waiting for its recovery. It replaces a guest with the same id."""
         ...
 
     async def guests(self, reserve: Post) -> Guests: ...
+
+
+class Head(Protocol):
+    async def lacks_bucket(self) -> bool:
+        """Return whether the bucket does not respond to the process of the head's controller, which need not be
+        serving."""
+        ...
 
 
 class Survey(Protocol):

@@ -1,6 +1,7 @@
 """Runs the standby controller: it gathers the reports that ``takeover`` needs, and carries out its decisions."""
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
@@ -12,19 +13,21 @@ from raylog.controller.context import Context
 from raylog.controller.controller import Controller
 from raylog.controller.ports import Ports
 from raylog.controller.standby.guests import GuestLauncher, NodesWithoutRay, ports_without_ray
-from raylog.controller.standby.ports import Reserves, Survey
+from raylog.controller.standby.ports import Head, Reserves, Survey
 from raylog.controller.standby.takeover import (
     Briefed,
     ControllerStopped,
     Effect,
     Event,
+    HeadHasBucket,
+    HeadLacksBucket,
     HeadProbed,
     MarkerRenewed,
     RolePolled,
     Takeover,
     Tick,
 )
-from raylog.controller.standby_posts import Briefing, standby_status
+from raylog.controller.standby_posts import Briefing, Post, standby_status
 from raylog.model.errors import FencedError, RefusedDeploymentError, RetryError
 from raylog.model.runtime.clock import Clock
 from raylog.model.runtime.logs import RoleLogger, fields
@@ -32,10 +35,13 @@ from raylog.model.runtime.tasks import gather, start_background, wait_for_cancel
 from raylog.model.runtime.unexpected import report
 from raylog.model.standby_follower import FollowerReport, poll_duration_s
 from raylog.storage.stores.object_store import ObjectStore
+from raylog.storage.stores.silence import is_responsive
 from raylog.storage.takeover_marker import RENEWAL_S, TakeoverMarker, delete_marker, write_marker
 
 _TICK_S: Final = 0.25
 _PROBE_GAP_S: Final = 0.4
+_HEAD_POLL_S: Final = 1.0
+_BUCKET_PROBE_S_MAX: Final = 1.8
 _STOP_S_MAX: Final = 2.0
 """How long a controller that is stopping waits for the bucket."""
 
@@ -48,6 +54,7 @@ class Standby:
         *,
         deployment_id: str,
         store: ObjectStore,
+        head: Head,
         reserves: Reserves,
         survey: Callable[[], Survey],
         new_context: Callable[[Ports], Context],
@@ -59,6 +66,7 @@ class Standby:
         stopped."""
         self._deployment_id = deployment_id
         self._store = store
+        self._head = head
         self._reserves = reserves
         self._survey = survey
         self._new_context = new_context
@@ -73,9 +81,16 @@ class Standby:
         self._witnesses: dict[str, asyncio.Task[None]] = {}
         self._zone_of: dict[str, str | None] = {}
         self._term: asyncio.Task[None] | None = None
+        self._epoch = 0
+        """The epoch in which this standby last opened the metadata log."""
+        self._failed_probes: Counter[str] = Counter()
+        """How often each zone's probe of the bucket has failed, which selects its next witness."""
 
     async def brief(self, briefing: Briefing) -> bool:
-        """Take the head's latest briefing, and return whether this standby is ready to take over."""
+        """Take the head's latest briefing, and return whether this standby is ready to take over. Raises FencedError
+        if it has taken over from the sender."""
+        if briefing.epoch < self._epoch:
+            raise FencedError(f"The standby controller has taken over the metadata log at epoch {self._epoch}.")
         self.briefing = briefing
         self._zone_of = {post.node: post.zone for post in briefing.reserves}
         self._handle(Briefed(briefing.zones))
@@ -95,11 +110,12 @@ class Standby:
 
     async def run(self) -> None:
         """Take over and hand back as often as needed, until cancelled."""
+        comparing = start_background(self._compare_bucket_access())
         try:
             while True:
                 await self._clock.sleep(_TICK_S)
                 effect = self._handle(Tick())
-                if effect is Effect.TAKE_OVER:
+                if effect in (Effect.TAKE_OVER, Effect.TAKE_OVER_FOR_BUCKET):
                     self._log.warning("taking over from the head's controller", extra=fields(reason=effect.value))
                     await self._end_term()
                     self._term = start_background(self._run_term())
@@ -108,9 +124,9 @@ class Standby:
                     await self._end_term()
                     await self._delete_marker()
         finally:
-            for task in self._witnesses.values():
+            for task in (tasks := [comparing, *self._witnesses.values()]):
                 task.cancel()
-            await wait_for_cancelled(self._witnesses.values())
+            await wait_for_cancelled(tasks)
             await self._end_term()
 
     def _handle(self, event: Event) -> Effect | None:
@@ -119,8 +135,7 @@ class Standby:
     async def _ask_witnesses(self, zone: str) -> None:
         """Ask one of the zone's reserves about the head, and the next one if it does not respond."""
         turn = 0
-        while self.briefing is not None and (posts := [one for one in self.briefing.reserves if one.zone == zone]):
-            posts.sort(key=lambda post: post.reserve or 0)  # another node before another reserve of the same one
+        while posts := self._reserves_of(zone):
             try:
                 responds = await self._reserves.probe_head(posts[turn % len(posts)])
             except RetryError:
@@ -128,6 +143,33 @@ class Standby:
             else:
                 self._handle(HeadProbed(zone, responds))
             await self._clock.sleep(_PROBE_GAP_S)
+
+    def _reserves_of(self, zone: str) -> list[Post]:
+        """Return the zone's reserves, with another node before another reserve of the same one."""
+        posts = () if self.briefing is None else self.briefing.reserves
+        return sorted((post for post in posts if post.zone == zone), key=lambda post: post.reserve or 0)
+
+    async def _compare_bucket_access(self) -> None:
+        """Ask the head whether it lacks the bucket, and only then probe the bucket from every zone."""
+        while True:
+            await self._clock.sleep(_HEAD_POLL_S)
+            with suppress(RetryError):
+                lacks_bucket = await self._head.lacks_bucket()
+                self._handle(HeadLacksBucket(await self._zones_with_bucket()) if lacks_bucket else HeadHasBucket())
+
+    async def _zones_with_bucket(self) -> frozenset[str]:
+        zones = [] if self.briefing is None else sorted(self.briefing.zones)
+        has_bucket, *reached = await gather(is_responsive(self._store), *map(self._reaches_bucket, zones))
+        return frozenset(zone for zone, reaches in zip(zones, reached, strict=True) if reaches and has_bucket)
+
+    async def _reaches_bucket(self, zone: str) -> bool:
+        if posts := self._reserves_of(zone):
+            with suppress(RetryError, TimeoutError):
+                async with asyncio.timeout(_BUCKET_PROBE_S_MAX):
+                    if await self._reserves.probe_bucket(posts[self._failed_probes[zone] % len(posts)]):
+                        return True
+        self._failed_probes[zone] += 1
+        return False
 
     async def _end_term(self) -> None:
         if (term := self._term) is not None:
@@ -157,7 +199,8 @@ class Standby:
         marker = TakeoverMarker(
             deployment_id=self._deployment_id, node=self.briefing.standby.node, since_ms=self._clock.wall_ms()
         )
-        launcher, nodes = GuestLauncher(self._reserves, self.briefing.reserves, survey), NodesWithoutRay(survey)
+        launcher = GuestLauncher(self._reserves, self.briefing.reserves, survey)
+        nodes = NodesWithoutRay(self._reserves, self.briefing.reserves, survey)
         context = launcher.context = self._new_context(ports_without_ray(launcher, nodes))
         context.takeover = partial(standby_status, marker.node, "active", marker.since_ms, launcher.hosts)
         context.metrics.standby_active.set(1)
@@ -169,15 +212,17 @@ class Standby:
             )
             await is_marked.wait()
             known = [replace(node, starts_processes=False) for node in survey.nodes]
-            await self._run_controller(Controller(context, deployment_id=self._deployment_id, nodes=known, away=away))
+            controller = Controller(context, deployment_id=self._deployment_id, nodes=known, away=away)
+            await self._run_controller(controller, context)
         finally:
             renewing.cancel()
             self._on_stop()
             await wait_for_cancelled([renewing])
 
-    async def _run_controller(self, controller: Controller) -> None:
+    async def _run_controller(self, controller: Controller, context: Context) -> None:
         try:
             await controller.start()
+            self._epoch = context.metadata.epoch
             self._switch(controller)
             await asyncio.shield(controller.closed)
         finally:

@@ -5,11 +5,14 @@ only pauses clients, so the rules are cautious in both directions:
 
 - The standby takes over only if most zones have found the head silent for ``SILENCE_S``. Each zone has one *witness*,
   so a single broken link does nothing.
+- It also takes over if the head has lacked the bucket for ``SKEW_S`` while most zones reached it. An outage of the
+  whole bucket therefore does nothing, even if it does not begin or end for all nodes at once.
 - It hands back once every role has reached the head's waiting controller, because that controller would replace the
   leaders that it does not hear. Roles that still cannot do so after ``PATIENCE_S`` are left to it.
-- The head must stay reachable for a while first, and twice as long after each recent takeover.
-- The standby resigns if it hears from too few zones, or if the head is back and the marker has expired. The head may
-  then be serving the majority.
+- The head must stay reachable for a while first, and twice as long after each recent takeover. If it has lacked the
+  bucket, that time begins ``SKEW_S`` later.
+- The standby resigns if it hears from too few zones, or if the head is back, has the bucket, and the marker has
+  expired. The head may then be serving the majority.
 - Once another deployment has taken the metadata log, the standby leaves it alone until its own head returns.
 - Time for which the standby was itself paused counts towards none of these.
 """
@@ -20,6 +23,7 @@ from enum import Enum, auto
 from math import inf
 from typing import Final, NamedTuple, assert_never
 
+from raylog.controller.nodes.bucket_witness import SKEW_S
 from raylog.controller.standby_posts import ZONES_MIN
 from raylog.model.runtime.backoff import doubled
 from raylog.storage.takeover_marker import STALE_S
@@ -59,6 +63,17 @@ class HeadProbed:
 
 
 @dataclass(frozen=True, slots=True)
+class HeadHasBucket:
+    pass
+
+
+@dataclass(frozen=True, slots=True)
+class HeadLacksBucket:
+    zones: frozenset[str]
+    """The zones that reached the bucket just afterwards. Empty if the standby did not."""
+
+
+@dataclass(frozen=True, slots=True)
 class RolePolled:
     role: Hashable
     zone: str | None
@@ -83,11 +98,12 @@ class Tick:
     """Must occur several times a second."""
 
 
-Event = Briefed | HeadProbed | RolePolled | MarkerRenewed | ControllerStopped | Tick
+Event = Briefed | HeadProbed | HeadHasBucket | HeadLacksBucket | RolePolled | MarkerRenewed | ControllerStopped | Tick
 
 
 class Effect(Enum):
     TAKE_OVER = "most zones find the head silent"
+    TAKE_OVER_FOR_BUCKET = "most zones reach the bucket, but the head does not"
     HAND_BACK = "the head is back"
     RESIGN = "the standby is cut off from most zones or from the bucket"
 
@@ -117,6 +133,10 @@ class Takeover:
         """Since when some roles, and all of them, have reached the head."""
         self._recent_takeovers = 0
         self._ended_s = -inf
+        self._lacked_s = -inf
+        """When the head last lacked the bucket."""
+        self._lacking_since_s = inf
+        """Since when it has lacked the bucket while most zones reached it."""
 
     def is_ready(self, head_zone: str | None, now_s: float) -> bool:
         """Return whether enough witnesses outside the head's zone respond for a takeover."""
@@ -131,6 +151,10 @@ class Takeover:
                 self._zones = zones
             case HeadProbed(zone, responds):
                 self._note_probe(zone, responds, now_s)
+            case HeadHasBucket():
+                self._lacking_since_s = inf
+            case HeadLacksBucket(zones):
+                self._note_lack(zones, now_s)
             case RolePolled(role, zone, reaches_head):
                 if self.phase is Phase.ACTIVE:
                     self._roles[role] = _Role(now_s, reaches_head)
@@ -153,7 +177,7 @@ class Takeover:
         }
         self._roles = dict.fromkeys(self._roles, _Role(now_s, False))
         self._heard_s = {zone: at_s + now_s - self._handled_s for zone, at_s in self._heard_s.items()}
-        self._some_since_s = self._all_since_s = inf
+        self._some_since_s = self._all_since_s = self._lacking_since_s = inf
 
     def _note_probe(self, zone: str, responds: bool, now_s: float) -> None:
         last = self._witnesses.get(zone)
@@ -163,26 +187,41 @@ class Takeover:
         if responds and self.phase is Phase.DISPLACED:
             self.phase = Phase.WATCHING
 
+    def _note_lack(self, zones: frozenset[str], now_s: float) -> None:
+        since_s = min(self._lacking_since_s, now_s) if self._lacks_bucket(now_s) else now_s
+        self._lacked_s, self._lacking_since_s = now_s, since_s if self._are_most(len(zones & self._zones)) else inf
+
+    def _lacks_bucket(self, now_s: float) -> bool:
+        return now_s - self._lacked_s <= FRESH_S
+
     def _decide(self, now_s: float) -> Effect | None:
         if self.phase is Phase.ACTIVE:
             effect = self._reason_to_stop(now_s)
             if effect is not None:
                 self._end(Phase.WATCHING, now_s)
             return effect
-        if self.phase is Phase.DISPLACED or not self._is_silent_for(SILENCE_S, now_s):
+        if self.phase is Phase.DISPLACED or (effect := self._reason_to_start(now_s)) is None:
             return None
         self.phase = Phase.ACTIVE
         self._renewed_s = now_s
         self._recent_takeovers = self._recent_takeovers + 1 if now_s - self._ended_s < CALM_S else 1
-        return Effect.TAKE_OVER
+        return effect
+
+    def _reason_to_start(self, now_s: float) -> Effect | None:
+        if self._is_silent_for(SILENCE_S, now_s):
+            return Effect.TAKE_OVER
+        is_lasting = self._lacks_bucket(now_s) and self._lacked_s - self._lacking_since_s >= SKEW_S
+        return Effect.TAKE_OVER_FOR_BUCKET if is_lasting else None
 
     def _reason_to_stop(self, now_s: float) -> Effect | None:
         is_silent = self._is_silent_for(0.0, now_s)
         heard = sum(now_s - self._heard_s.get(zone, -inf) <= FRESH_S for zone in self._zones)
-        if not self._are_most(heard) or (not is_silent and now_s - self._renewed_s > STALE_S):
+        may_serve = not is_silent and not self._lacks_bucket(now_s)
+        if not self._are_most(heard) or (may_serve and now_s - self._renewed_s > STALE_S):
             return Effect.RESIGN
         self._roles = {role: one for role, one in self._roles.items() if now_s - one.reported_s <= FRESH_S}
-        reached = 0 if is_silent else sum(one.reaches_head for one in self._roles.values())
+        is_fit = not is_silent and now_s - self._lacked_s > SKEW_S
+        reached = sum(one.reaches_head for one in self._roles.values()) if is_fit else 0
         self._some_since_s = min(self._some_since_s, now_s) if reached else inf
         self._all_since_s = min(self._all_since_s, now_s) if reached and reached == len(self._roles) else inf
         settle_s = doubled(SETTLE_S, self._recent_takeovers - 1, limit=SETTLE_S_MAX)
@@ -194,7 +233,7 @@ class Takeover:
         self.phase, self._ended_s = phase, now_s
         self._witnesses = {zone: one._replace(silent_since_s=None) for zone, one in self._witnesses.items()}
         self._roles = {}
-        self._some_since_s = self._all_since_s = inf
+        self._some_since_s = self._all_since_s = self._lacking_since_s = inf
 
     def _is_silent_for(self, duration_s: float, now_s: float) -> bool:
         """Return whether the reports of most zones span a silence of this length."""

@@ -54,6 +54,9 @@
 ``takeover/marker``
     JSON (``takeover_marker``), which an active standby controller overwrites every second, and deletes when it hands
     back. It is not copied into a branch or a backup.
+``takeover/beacons/{hash}``
+    An empty object (``beacons``), which a node's first gateway overwrites while the controller does not respond, and
+    then deletes. Only its modification time matters. It is not copied into a branch or a backup.
 ``tables/…``
     Topics as Iceberg tables (``raylog.tables``), unless their catalog stores them elsewhere. No other component touches
     them.
@@ -72,6 +75,7 @@ whose keys are not listed here are never deleted. Numbers have a fixed width, so
 import re
 from dataclasses import dataclass
 from enum import StrEnum
+from hashlib import blake2b
 
 from raylog.model.errors import CorruptError
 from raylog.model.ids import LeaderId
@@ -102,6 +106,7 @@ ERASURE_STATUS_KEY = "erasure/status"
 ERASURE_ORDER_KEY = "erasure/order"
 ERASURE_LEDGER_KEY = "erasure/ledger"
 TAKEOVER_KEY = "takeover/marker"
+BEACONS_PREFIX = "takeover/beacons/"
 TABLES_PREFIX = "tables/"
 SELF_TEST_PREFIX = "self-test/"
 CLOCK_PROBE_KEY = f"{SELF_TEST_PREFIX}clock"
@@ -199,6 +204,11 @@ def own_clock_probe_key(number: int) -> str:
     return f"{SELF_TEST_PREFIX}{number:016x}-clock"
 
 
+def beacon_key(node: str) -> str:
+    """Return the key of a node's beacon. It has a hash of the node's name, which may contain any character."""
+    return f"{BEACONS_PREFIX}{blake2b(node.encode(), digest_size=8).hexdigest()}"
+
+
 def upload_key(number: int) -> str:
     return f"{UPLOADS_PREFIX}{number:0{_NUMBER_DIGITS}d}"
 
@@ -234,6 +244,8 @@ def object_name(key: str) -> ObjectName:
         return ObjectName(kind=ObjectKind.SELF_TEST)
     if key in _FIXED_KEYS:
         return ObjectName(kind=_FIXED_KEYS[key])
+    if key.startswith(BEACONS_PREFIX):
+        return ObjectName(kind=ObjectKind.TAKEOVER)
     if key.startswith(MOMENT_PREFIX):
         return ObjectName(kind=ObjectKind.MOMENT)
     if (shared := _SHARED_OBJECT.fullmatch(key)) is not None:

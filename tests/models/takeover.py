@@ -12,6 +12,7 @@ The head is alone in zone A, and the standby is in zone B. Zones B and C each ha
 from collections.abc import Iterator
 from contextlib import AbstractContextManager
 from enum import Enum, auto
+from math import inf
 from typing import NamedTuple
 from unittest.mock import patch
 
@@ -21,6 +22,8 @@ from raylog.controller.standby.takeover import (
     ControllerStopped,
     Effect,
     Event,
+    HeadHasBucket,
+    HeadLacksBucket,
     HeadProbed,
     MarkerRenewed,
     Phase,
@@ -29,7 +32,16 @@ from raylog.controller.standby.takeover import (
     Tick,
 )
 
-_TIMES_S = {"SILENCE_S": 1, "FRESH_S": 1, "SETTLE_S": 1, "SETTLE_S_MAX": 2, "STALE_S": 3, "PATIENCE_S": 4, "CALM_S": 5}
+_TIMES_S = {
+    "SILENCE_S": 1,
+    "FRESH_S": 1,
+    "SKEW_S": 1,
+    "SETTLE_S": 1,
+    "SETTLE_S_MAX": 2,
+    "STALE_S": 3,
+    "PATIENCE_S": 4,
+    "CALM_S": 5,
+}
 _PAUSE_S = 5
 _RECOVERY_S = 20
 """The time after the last fault in which the controllers must have settled."""
@@ -55,6 +67,8 @@ class Machine(NamedTuple):
     all_since_s: float
     recent_takeovers: int
     ended_s: float
+    lacked_s: float
+    lacking_since_s: float
 
     @classmethod
     def of(cls, machine: Takeover, now_s: float) -> Machine:
@@ -80,6 +94,8 @@ class Machine(NamedTuple):
             age(machine._all_since_s, "SETTLE_S_MAX"),
             min(machine._recent_takeovers, 2),
             0 if is_active else age(machine._ended_s, "CALM_S"),
+            age(machine._lacked_s, "FRESH_S"),
+            inf if is_active else age(machine._lacking_since_s, "SKEW_S"),
         )
 
     def thawed(self) -> Takeover:
@@ -141,9 +157,10 @@ class TakeoverModel:
             return state.violation
         has_head = not state.broken & {_POWER, _HEAD_BUCKET}
         is_silent = not _hears_head(state, "B") and not _hears_head(state, "C")
+        lacks_bucket = _HEAD_BUCKET in state.broken and _hears_head(state, "B")
         if state.is_new_head:
             expected = _HEAD if has_head else None
-        elif is_silent and not state.broken & {"link BC", _STANDBY_BUCKET}:
+        elif (is_silent or lacks_bucket) and not state.broken & {"link BC", _STANDBY_BUCKET}:
             expected = _STANDBY
         else:
             expected = _HEAD if has_head else None
@@ -171,6 +188,9 @@ class TakeoverModel:
     def _decide(self, state: State) -> State:
         zones = [zone for zone in "BC" if zone == "B" or "link BC" not in state.broken]
         events: list[Event] = [HeadProbed(zone, _hears_head(state, zone)) for zone in zones]
+        if _hears_head(state, "B") and state.head is not Stage.STOPPED:
+            reaching = frozenset(() if _STANDBY_BUCKET in state.broken else zones)
+            events.append(HeadLacksBucket(reaching) if _HEAD_BUCKET in state.broken else HeadHasBucket())
         if state.standby is Stage.SERVING:
             is_waiting = state.head is Stage.STARTED
             zones += ["A"] * _hears_head(state, "B")
@@ -180,7 +200,7 @@ class TakeoverModel:
             ]
         machine, effect = self._handle(state.machine, (*events, Tick()))
         state = state._replace(machine=machine)
-        if effect is Effect.TAKE_OVER:
+        if effect in (Effect.TAKE_OVER, Effect.TAKE_OVER_FOR_BUCKET):
             return state._replace(standby=Stage.STARTED)
         return state if effect is None else _without_marker(_stopped(state, _STANDBY))
 

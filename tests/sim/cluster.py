@@ -380,9 +380,13 @@ class SimCluster:
 
     def nodes(self) -> list[Node]:
         """Return the nodes that are considered alive, or None if the run does not report nodes."""
-        mounts = dict.fromkeys(self.shape.wal_classes, "")
+        shape = self.shape
+
+        def mounts(node: str) -> dict[str, str]:
+            return {wal: node if wal == "file" and shape.has_local_volumes else "" for wal in shape.wal_classes}
+
         return [
-            Node(name=name, start_id=f"{name}.{start}", mounts=mounts, zone=self.shape.zone_of(name))
+            Node(name=name, start_id=f"{name}.{start}", mounts=mounts(name), zone=self.shape.zone_of(name))
             for name, start in self._starts.items()
         ]
 
@@ -395,6 +399,7 @@ class SimCluster:
 
     async def _controller_life(self, process: Process) -> None:
         controller = self._roles.controller(process, self)
+        self.keeper.stores[process] = controller._context.store
         try:
             await self.keeper.delay_start(process)
             await controller.start()

@@ -135,10 +135,10 @@ class Roles:
     def gateway(
         self, process: Process, host: str, port: int, store: RetryingStore, *, index: int = 0, keeper: Any = None
     ) -> Gateway:
-        address = HostPort(host=host, port=port)
+        address, is_watched = HostPort(host=host, port=port), self._shape.watches_roles or self._shape.has_nodes
         gateway = Gateway(
             store=store,
-            controller=(ControllerClient if self._shape.watches_roles else UnwatchedClient)(self._seat),
+            controller=(ControllerClient if is_watched else UnwatchedClient)(self._seat),
             clock=self.clock(process),
             rng=self.rng(process),
             limits=self._shape.limits,

@@ -1,9 +1,11 @@
 """The configuration of a run's cluster, with limits that are scaled down for short runs."""
 
 import math
+from bisect import bisect
 from collections.abc import Iterator
 from dataclasses import dataclass, field, fields, is_dataclass, replace
 from enum import Enum, auto
+from itertools import accumulate
 from random import Random
 from typing import Any
 
@@ -143,6 +145,10 @@ class Shape:
     has_zones: bool = False
     """The nodes are in zones."""
     nodes_per_zone: int = 1
+    zone_sizes: tuple[int, ...] = ()
+    """If set, the number of nodes in each zone, instead of ``nodes_per_zone``. The head is in the first."""
+    has_local_volumes: bool = False
+    """Each node has its own volume for the file WAL, so that its leaders can start nowhere else."""
     has_relay: bool = False
     """Frames between zones pass through the file system of ``tests.sim.relay``."""
     unmounted_node: str | None = None
@@ -244,7 +250,9 @@ class Shape:
         return configs | ({"message.timestamp.type": "LogAppendTime"} if self.has_append_times else {})
 
     def zone_of(self, node: str) -> str | None:
-        return f"zone-{self.nodes.index(node) // self.nodes_per_zone}" if self.has_zones else None
+        index = self.nodes.index(node)
+        zone = bisect(list(accumulate(self.zone_sizes)), index) if self.zone_sizes else index // self.nodes_per_zone
+        return f"zone-{zone}" if self.has_zones else None
 
     @property
     def wal_group_bytes(self) -> int:
@@ -269,6 +277,7 @@ class Shape:
             shape = replace(shape, watches_roles=not is_plain and Random(f"{seed}/watch").random() < 0.3)
             shape = shape if is_plain else _with_relay(shape, Random(f"{seed}/zone mounts"))
             if shape.has_nodes and shape.watches_roles and not shape.ends_without_controller:
+                shape = with_drawn_zones(shape, Random(f"{seed}/zones"))
                 shape = replace(shape, lasting_fault=LastingFault.drawn(shape, Random(f"{seed}/lasting fault")))
         shape = _with_rounds(shape, Random(f"{seed}/rounds"))
         access = AccessShape.drawn(seed)
@@ -308,6 +317,12 @@ def _drawn_layout(rng: Random) -> Shape:
         produce_path=rng.choice(("bucket", "auto")),
         second_produce_path=rng.choice((None, "leader", *PRODUCE_PATHS)) if has_zones else None,
     )
+
+
+def with_drawn_zones(shape: Shape, rng: Random) -> Shape:
+    """Give most clusters of three or four nodes unequal zones, or only two."""
+    layouts = {3: ((), (1, 2), (1, 2), (2, 1)), 4: ((), (1, 2, 1), (1, 2, 1), (2, 1, 1), (1, 3))}
+    return replace(shape, zone_sizes=rng.choice(layouts.get(shape.gateways, ((),)))) if shape.has_zones else shape
 
 
 def _with_features(shape: Shape, rng: Random) -> Shape:

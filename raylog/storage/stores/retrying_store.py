@@ -76,6 +76,8 @@ class RetryingStore(StoreWrapper):
         self._has_written = is_proven
         self._pending_count = 0
         self._silent_since_s = 0.0
+        self.was_unanswered = False
+        """Whether the last request to end was given up or cancelled without a response."""
 
     @property
     def silent_s(self) -> float:
@@ -183,6 +185,7 @@ class RetryingStore(StoreWrapper):
             raise
         finally:
             self._pending_count -= 1
+            self.was_unanswered = not is_answered
             if is_answered:
                 self._silent_since_s = self._clock.monotonic()
 

@@ -34,6 +34,11 @@ async def is_responsive(store: ObjectStore) -> bool:
     return True
 
 
+async def has_lost_bucket(store: RetryingStore) -> bool:
+    """Return whether the bucket does not respond to this process. This makes no request while others succeed."""
+    return (store.was_unanswered or store.silent_s > _POLL_INTERVAL_S) and not await is_responsive(store)
+
+
 async def report_silence(
     store: RetryingStore,
     controller: ControllerClient,

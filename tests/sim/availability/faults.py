@@ -11,14 +11,16 @@ from dataclasses import dataclass
 from random import Random
 from typing import Final
 
+from raylog.controller.nodes.bucket_witness import SKEW_S
 from raylog.controller.standby.takeover import SILENCE_S
+from raylog.controller.standby_posts import ZONES_MIN
 from raylog.gateway.redirects.order import CATCH_UP_S, HEAD_START_S
 from raylog.model.admin import Move
 from raylog.model.errors import RetryError
 from raylog.model.ids import LeaderId
 from tests.sim.availability.kinds import LastingFault
 from tests.sim.cluster import SimCluster
-from tests.sim.head.faults import cut, head_zone, power_off
+from tests.sim.head.faults import cut, head_zone, power_off, zone_of
 from tests.sim.kafka import Part
 from tests.sim.loop import Process
 
@@ -30,6 +32,9 @@ _SECOND_TIMEOUT: Final = 3
 _NODE_PROBES_S: Final = 2.0
 _BUCKET_PROBES_S: Final = 8.0
 """Three seconds of silence, the report, and a round each of the bucket's and the node's probes."""
+_WITNESS_S: Final = 4.0
+"""From a heartbeat that is due until the controller has found no beacon."""
+_RAY_DECLARES_DEAD_S: Final = 180.0
 _WAL_PROBES_S: Final = 6.0
 """Two seconds of silence, seen twice, and the probes from the node and from others."""
 _STALLED_TIMEOUTS: Final = 3
@@ -39,6 +44,8 @@ _START_S: Final = 3.0
 _CRASH_S: Final = 1.0
 TAKEOVER_S: Final = SILENCE_S + 4.0
 """The witnesses' first and last probes, the standby's probes of the nodes, and the replay of the metadata log."""
+BUCKET_TAKEOVER_S: Final = _BUCKET_PROBES_S + SKEW_S + 4.0
+"""From the loss of the head's route to the bucket until the standby serves."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -130,12 +137,14 @@ class Faults:
     # Nodes
 
     def _lost_node(self) -> Expectation:
-        return self._cut_power([self._worker()])
+        if (node := self._victim()) != self._head:
+            return self._cut_power([node])
+        power_off(self._cluster, [node], FOR_EVER_S, seen_s=1.0)
+        return Expectation(recovery_s=TAKEOVER_S + _START_S)
 
     def _lost_zone(self) -> Expectation:
-        zone_of, nodes = self._shape.zone_of, self._shape.nodes
-        zone = self._rng.choice([zone_of(node) for node in nodes if zone_of(node) != zone_of(self._head)])
-        return self._cut_power([node for node in nodes if zone_of(node) == zone])
+        others = [node for node in self._shape.nodes if node not in zone_of(self._cluster, self._head)]
+        return self._cut_power(zone_of(self._cluster, self._rng.choice(others)))
 
     def _lost_head_zone(self) -> Expectation:
         power_off(self._cluster, head_zone(self._cluster), FOR_EVER_S, seen_s=1.0)
@@ -158,20 +167,31 @@ class Faults:
         return Expectation(recovery_s=after_s + _WAL_PROBES_S + _STALLED_TIMEOUTS * self._silence_s + _START_S)
 
     def _lost_bucket_route(self) -> Expectation:
-        self._cluster.trace.event("cut-off", node := self._worker())
-        self._cluster.bucket.cut_off(node, FOR_EVER_S)
-        return Expectation(recovery_s=_BUCKET_PROBES_S + _START_S)
+        """One node loses it, or its whole zone."""
+        nodes = zone_of(self._cluster, victim := self._victim())
+        if not self._shape.has_zones or (self._head in nodes and not self._shape.has_standby) or self._rng.randrange(2):
+            nodes = [victim]
+        for node in nodes:
+            self._cluster.trace.event("cut-off", node)
+            self._cluster.bucket.cut_off(node, FOR_EVER_S)
+        if self._head in nodes:
+            return Expectation(recovery_s=BUCKET_TAKEOVER_S + (len(nodes) > 1) * _BUCKET_PROBES_S + _START_S)
+        return Expectation(recovery_s=_BUCKET_PROBES_S + self._needs_witness(nodes) * (SKEW_S + 2.0) + _START_S)
 
     def _cut_power(self, nodes: Sequence[str]) -> Expectation:
-        """A machine without power resets no connection. If most workers fall silent together, the controller takes
-        itself to be cut off, and waits for Ray to declare them dead."""
-        cluster, seen_s = self._cluster, self._rng.choice((3.0, 15.0))
+        """A machine without power resets no connection. No client may wait for Ray to declare it dead."""
+        cluster, seen_s = self._cluster, self._rng.choice((3.0, 15.0, _RAY_DECLARES_DEAD_S, _RAY_DECLARES_DEAD_S))
         for node in nodes:
             for other in ("clients", *self._shape.nodes):
                 cluster.network.silence(node, other, FOR_EVER_S)
             cluster.cut_power(node, seen_s=seen_s)
-        are_most = len(nodes) > max(1, (self._shape.gateways - 1) // 2)
-        return Expectation(recovery_s=(seen_s + self._restart_s if are_most else _NODE_PROBES_S + _START_S))
+        witness_s = self._shape.limits.controller.leader_poll_s_max + _WITNESS_S
+        return Expectation(recovery_s=_NODE_PROBES_S + self._needs_witness(nodes) * witness_s + _START_S)
+
+    def _needs_witness(self, nodes: Sequence[str]) -> bool:
+        """Return whether only the bucket can tell the controller that it is not cut off from these nodes."""
+        shape = self._shape
+        return len(set(map(shape.zone_of, shape.nodes))) < ZONES_MIN and len(nodes) > max(1, (shape.gateways - 1) // 2)
 
     def _hang(self, process: Process) -> Process:
         self._cluster.pause(process, FOR_EVER_S)
@@ -190,7 +210,9 @@ class Faults:
     def _leader(self) -> LeaderId:
         return self._rng.choice(list(self._leaders.values()))
 
-    def _worker(self) -> str:
+    def _victim(self) -> str:
+        if self._shape.has_standby and self._rng.random() < 0.7:
+            return self._head
         return self._rng.choice([node for node in self._shape.nodes if node != self._head])
 
     async def _order(self, after_s: float, name: str, argument: object) -> None:

@@ -32,6 +32,10 @@ class LastingFault(Enum):
         return self in (LastingFault.LOST_HEAD_ZONE, LastingFault.CUT_HEAD_ZONE)
 
     @property
+    def can_disable_the_head(self) -> bool:
+        return self.needs_standby or self in (LastingFault.LOST_NODE, LastingFault.LOST_BUCKET_ROUTE)
+
+    @property
     def takes_a_leader_offline(self) -> bool:
         return self in (LastingFault.HUNG_LEADER_WITHOUT_RAY, LastingFault.DEAD_TARGET)
 
@@ -52,4 +56,5 @@ class LastingFault(Enum):
     def drawn(cls, shape: Shape, rng: Random) -> LastingFault:
         """Few clusters can lose a mount or their head, so those often do."""
         faults = [fault for fault in cls if fault.is_survivable(shape)]
-        return rng.choices(faults, [4 if fault is cls.LOST_MOUNT or fault.needs_standby else 1 for fault in faults])[0]
+        rare = (cls.LOST_MOUNT, *(fault for fault in faults if shape.has_standby and fault.can_disable_the_head))
+        return rng.choices(faults, [4 if fault in rare else 1 for fault in faults])[0]

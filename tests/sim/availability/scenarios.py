@@ -7,13 +7,15 @@ from itertools import pairwise
 from random import Random
 from typing import Any
 
+from raylog.model.admin import Move
 from raylog.model.limits.controller import ControllerLimits
+from raylog.storage.keys import BEACONS_PREFIX
 from tests.sim import kafka
 from tests.sim.availability.faults import FOR_EVER_S
 from tests.sim.availability.kinds import LastingFault
 from tests.sim.loop import Process
 from tests.sim.run import Run
-from tests.sim.shape import EAGER_BALANCE, EAGER_BALANCE_CONFIGS, Shape, limits
+from tests.sim.shape import EAGER_BALANCE, EAGER_BALANCE_CONFIGS, Shape, limits, with_drawn_zones
 
 _SHAPE = Shape(
     gateways=3,
@@ -45,10 +47,17 @@ def lasting_fault_shape(seed: str) -> Shape:
         has_zones=fault is LastingFault.LOST_ZONE or rng.random() < 0.7,
         produce_path=rng.choice(("bucket", "auto", "leader")),
     )
+    shape = with_drawn_zones(shape, Random(f"{seed}/zones"))
     if rng.random() < 0.3:
         shape = replace(shape, broker_configs=shape.broker_configs | EAGER_BALANCE_CONFIGS)
         return replace(shape, limits=replace(shape.limits, balance=EAGER_BALANCE))
     return shape
+
+
+def large_zone_shape(seed: str) -> Shape:
+    """A zone without the head has most of the other nodes."""
+    zone_sizes = ((2, 2), (1, 2), (1, 2, 1), (1, 3))[int(seed.rpartition("/")[2]) % 4]
+    return replace(_SHAPE, gateways=sum(zone_sizes), zone_sizes=zone_sizes, lasting_fault=LastingFault.LOST_ZONE)
 
 
 async def lasting_fault(run: Run) -> None:
@@ -131,6 +140,51 @@ async def absent_watchers(run: Run) -> None:
         cluster.seat.cut_off(worker, seconds)
     await asyncio.sleep(seconds)
     await _expect_no_restart(run, "the head was cut off")
+
+
+async def loaded_beacons(run: Run) -> None:
+    """Cut two zones off from each other under the usual load. The beacons must spare the second zone, and then go."""
+    cluster, nodes = run.cluster, run.shape.nodes
+
+    async def has_beacons() -> bool:
+        return bool([found async for found in cluster.bucket.objects.list(BEACONS_PREFIX)])
+
+    await asyncio.sleep(2.0)
+    run.trace.event("cut-off", nodes[2:])
+    seconds = run.rng.uniform(8.0, 25.0)
+    for node in nodes[2:]:
+        cluster.seat.cut_off(node, seconds)
+        for other in nodes[:2]:
+            cluster.network.silence(node, other, seconds)
+    await asyncio.sleep(seconds)
+    had_beacons = await has_beacons()
+    await _expect_no_restart(run, "two zones were cut off from each other")
+    if await has_beacons() or cluster.controller.role._parts.leader_keeper.watch.is_cut_off:
+        run.world.odd("lasting mode: beacons or the controller's doubt remain after the cut")
+    elif had_beacons:
+        run.trace.event("mode-ended", "the cut")
+
+
+async def stranded_target(run: Run) -> None:
+    """Move partitions to leaders that have lost the bucket, noticed or not, and that can start on no other node."""
+    cluster, node = run.cluster, run.rng.choice(run.shape.nodes[1:])
+    await _become_idle(run)
+    metadata = cluster.controller.role._parts.metadata
+    target = next(id_ for id_, process in cluster.leaders.items() if process.node == node)
+    cluster.bucket.cut_off(node, 30.0)
+    if int(run.seed.rpartition("/")[2]) % 2:
+        await cluster.seat.call("report_silent_bucket", node)
+        await asyncio.sleep(5.0)
+    before = metadata.durable.partition_count(target)
+    moves = [Move(topic=part.topic, partition=part.index, to_leader=target) for part in run.world.parts]
+    await cluster.seat.call("move_partitions", moves)
+    await asyncio.sleep(20.0)
+    if metadata.durable.partition_count(target) > before:
+        run.world.odd(f"no leader: partitions were released to leader {target}, which cannot adopt them")
+    await asyncio.sleep(20.0)
+    if waiting := list(metadata.durable.expected(target)):
+        run.world.odd(f"lasting mode: the moves of {waiting} still wait for {node}")
+    run.trace.event("mode-ended", "the wait for a target")
 
 
 async def gateways_without_ray(run: Run) -> None:
@@ -234,6 +288,9 @@ async def _metadata(run: Run, gateway: int, client_id: str) -> Any:
 
 SCENARIOS: dict[str, tuple[Shape | Callable[[str], Shape], Any]] = {
     "lasting_fault": (lasting_fault_shape, lasting_fault),
+    "lost_large_zone": (large_zone_shape, lasting_fault),
+    "loaded_beacons": (replace(_SHAPE, gateways=4, nodes_per_zone=2), loaded_beacons),
+    "stranded_target": (replace(_SHAPE, wal_classes=("file",), has_local_volumes=True), stranded_target),
     "restarted_watcher": (_SHAPE, restarted_watcher),
     "overloaded_roles": (_REAL_TIMEOUTS_SHAPE, overloaded_roles),
     "long_recoveries": (_SHAPE, long_recoveries),

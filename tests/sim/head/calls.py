@@ -6,7 +6,7 @@ from functools import partial
 from random import Random
 from typing import TYPE_CHECKING, Any
 
-from raylog.model.errors import RaylogError, RetryError
+from raylog.model.errors import FencedError, RaylogError, RetryError
 from raylog.model.runtime.tasks import discard_result
 from raylog.model.standby_follower import FollowerReport, StandbyFollower
 from tests.sim.control import ControllerSeat, settle
@@ -54,13 +54,13 @@ class FollowingSeat(ControllerSeat):
 
     async def call_actor(self, callee: Process, call: Callable[[Any], Awaitable[Any]], within_s: float | None) -> Any:
         """Run ``call`` in another process, with that process's ``created_role``."""
-        outcome: asyncio.Future[tuple[Any, RetryError | None]] = self._loop.create_future()
+        outcome: asyncio.Future[tuple[Any, RaylogError | None]] = self._loop.create_future()
         died = partial(settle, outcome, (None, RetryError("The actor has died.")), None)
 
         async def there() -> None:
             try:
                 settle(outcome, (await call(callee.created_role), None), None)
-            except RetryError as error:
+            except (RetryError, FencedError) as error:
                 settle(outcome, (None, error), None)
 
         try:

@@ -214,7 +214,8 @@ class HeadCluster(SimCluster):
         if process.kind in ("controller", "leader"):
             self.waiting.add(process)
             roles = self._roles
-            await takeover_marker.wait_for_hand_back(roles.store(process), roles.deployment_id, roles.clock(process))
+            store = self.keeper.stores[process] = roles.store(process)
+            await takeover_marker.wait_for_hand_back(store, roles.deployment_id, roles.clock(process))
             self.waiting.remove(process)
             self.opened.append(process)
         await life

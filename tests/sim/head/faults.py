@@ -7,10 +7,11 @@ from itertools import product
 from random import Random
 
 from raylog.storage.keys import TAKEOVER_KEY
+from tests.sim.cluster import SimCluster
 from tests.sim.head.cluster import HEAD_NODE, HeadCluster
 
 
-def zone_of(cluster: HeadCluster, node: str) -> list[str]:
+def zone_of(cluster: SimCluster, node: str) -> list[str]:
     """Return the nodes of this node's zone."""
     shape = cluster.shape
     return [other for other in shape.nodes if shape.zone_of(other) == shape.zone_of(node)]
@@ -47,10 +48,20 @@ async def disturb_head(cluster: HeadCluster, rng: Random) -> None:
         while True:
             await asyncio.sleep(rng.uniform(0.2, 3.0))
             seconds = rng.choice((1.0, 3.5, 4.5, 7.0, 7.0, 12.0)) * rng.uniform(0.9, 1.1)
-            _hit_zone(cluster, rng, seconds)
+            if rng.random() < 0.2:
+                _hit_route(cluster, rng, seconds := seconds + 16.0)
+            else:
+                _hit_zone(cluster, rng, seconds)
             for _ in range(rng.choice((0, 0, 1, 2))):
                 hits.callback(cluster.loop.later(rng.uniform(0, seconds + 4.0), _hit_takeover, cluster, rng).cancel)
             await asyncio.sleep(seconds)
+
+
+def _hit_route(cluster: HeadCluster, rng: Random, seconds: float) -> None:
+    nodes = rng.choice((head_zone(cluster), [HEAD_NODE]))
+    cluster.trace.event("cut-off", f"{' '.join(nodes)} for {seconds:.1f} s")
+    for node in nodes:
+        cluster.bucket.cut_off(node, seconds)
 
 
 def _hit_zone(cluster: HeadCluster, rng: Random, seconds: float) -> None:

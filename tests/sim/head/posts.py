@@ -16,6 +16,7 @@ from raylog.model.ids import LeaderId
 from raylog.model.routing import LeaderEndpoint
 from raylog.model.runtime.logs import role_logger
 from raylog.protocol.transport.knock import accepts
+from raylog.storage.stores.silence import has_lost_bucket, is_responsive
 from tests.sim.head.calls import RETRY_S
 from tests.sim.loop import Process, this_process
 from tests.sim.roles import Roles
@@ -117,6 +118,7 @@ class SimPosts:
         standby = process.created_role = Standby(
             deployment_id=roles.deployment_id,
             store=roles.store(process),
+            head=_Head(self.cluster),
             reserves=_Reserves(self, post),
             survey=lambda: _Survey(self.cluster, self.nodes),
             new_context=new_context,
@@ -151,6 +153,9 @@ class Reserve:
         await asyncio.sleep(_PROBE_S_MAX)
         return self._cluster.hears_head(self._process.node)
 
+    async def probe_bucket(self) -> bool:
+        return await is_responsive(self._posts.roles.store(self._process))
+
     async def host(self, leader_id: LeaderId, wal_class: str, standby: Process) -> None:
         if leader_id in self._guests:
             self._cluster.kill(self._guests[leader_id])
@@ -163,6 +168,18 @@ class Reserve:
             await self._cluster.close(self._guests[leader_id])
 
 
+class _Head:
+    """Implements ``Head``."""
+
+    def __init__(self, cluster: HeadCluster) -> None:
+        self._cluster = cluster
+
+    async def lacks_bucket(self) -> bool:
+        seat, stores = self._cluster.seat, self._cluster.keeper.stores
+        head = seat.process
+        return await seat.call_actor(head, lambda _: has_lost_bucket(stores[head]), _RESPONSE_S_MAX)
+
+
 class _Reserves:
     """Implements ``Reserves`` for one standby."""
 
@@ -172,6 +189,9 @@ class _Reserves:
 
     async def probe_head(self, reserve: Post) -> bool:
         return await self._call(reserve, Reserve.probe_head)
+
+    async def probe_bucket(self, reserve: Post) -> bool:
+        return await self._call(reserve, Reserve.probe_bucket)
 
     async def host(self, reserve: Post, leader_id: LeaderId, wal_class: str) -> None:
         await self._call(reserve, Reserve.host, leader_id, wal_class, this_process())

@@ -7,12 +7,13 @@ from functools import partial
 from random import Random
 from typing import Any
 
+from raylog.controller.nodes.bucket_witness import SKEW_S
 from raylog.controller.standby.takeover import SETTLE_S
 from raylog.model.admin import NewTopic
 from raylog.model.errors import RetryError
 from raylog.storage.takeover_marker import STALE_S
 from tests.harness.faulty_store import NO_FAULTS
-from tests.sim.availability.faults import TAKEOVER_S
+from tests.sim.availability.faults import BUCKET_TAKEOVER_S, TAKEOVER_S
 from tests.sim.availability.kinds import LastingFault
 from tests.sim.availability.phase import AvailabilityPhase
 from tests.sim.head.cluster import HEAD_NODE, HeadCluster
@@ -269,6 +270,53 @@ async def takeover_without_bucket(story: Story) -> None:
     await story.expect_return(STALE_S + _RETURN_S)
 
 
+async def loaded_bucket_takeover(story: Story) -> None:
+    """The head or its zone loses the route to the bucket, while Ray keeps working. The bucket may then fail for all."""
+    cluster, rng = story.cluster, story.rng
+    nodes, fenced = rng.choice((head_zone(cluster), [HEAD_NODE])), cluster.controller
+    leaders = [process for process in cluster.leaders.values() if process.node not in nodes]
+    story.allow("the head without the bucket", BUCKET_TAKEOVER_S + _FAILOVER_S)
+    back_s = cluster.loop.time() + 2.5 * _OUTAGE_S
+    for node in nodes:
+        cluster.bucket.cut_off(node, 2.5 * _OUTAGE_S)
+    await asyncio.sleep(BUCKET_TAKEOVER_S - TAKEOVER_S)
+    await story.expect_takeover()
+    await asyncio.sleep(_FAILOVER_S)
+    story.expect(fenced.role is None, "duel: the head's controller still runs")
+    if rng.random() < 0.3:
+        story.allow("an outage of the bucket during the takeover", STALE_S + 4.0 + _START_S)
+        cluster.bucket.go_away(STALE_S + 4.0)
+    await story.until(back_s)
+    story.expect(cluster.active_standby, "early hand-back: the head lacks the bucket")
+    await story.expect_return(SKEW_S + _RETURN_S)
+    story.expect_takeovers(1)
+    ended = [process for process in leaders if process.is_dead]
+    story.expect(not ended, f"needless restart: {_names(ended)}")
+
+
+async def flapping_route(story: Story) -> None:
+    """The head's route to the bucket keeps returning for a few seconds. The standby stays until it holds."""
+    story.allow("the head without the bucket", BUCKET_TAKEOVER_S + _FAILOVER_S)
+    for seconds in (BUCKET_TAKEOVER_S + 2.0, *(story.rng.uniform(5.0, 15.0) for _ in range(3))):
+        story.cluster.bucket.cut_off(HEAD_NODE, seconds)
+        await asyncio.sleep(seconds + story.rng.uniform(1.0, 7.0))
+        story.expect(story.cluster.active_standby, "early hand-back: the head's route has only just returned")
+    await story.expect_return(SKEW_S + _RETURN_S)
+    story.expect_takeovers(1)
+
+
+async def skewed_outage(story: Story) -> None:
+    """The bucket fails for all nodes, but not at the same time. The head is the last to find it again."""
+    cluster, rng, skew_s = story.cluster, story.rng, 0.8 * SKEW_S
+    story.allow("an outage of the bucket", _OUTAGE_S + skew_s + _FAILOVER_S)
+    for node in cluster.shape.nodes:
+        start_s, late_s = rng.uniform(0, skew_s), skew_s if node == HEAD_NODE else rng.uniform(0, skew_s / 2)
+        cluster.loop.later(start_s, cluster.bucket.cut_off, node, _OUTAGE_S + late_s - start_s)
+    await asyncio.sleep(_OUTAGE_S + skew_s + _FAILOVER_S)
+    story.expect_takeovers(0)
+    await story.expect_return()
+
+
 async def new_head(story: Story) -> None:
     """The operator starts a head without Ray's state while the standby is active, and restarts the other nodes much
     later. Their gateways cannot serve clients in between."""
@@ -350,8 +398,10 @@ def _shape(seed: str) -> Shape:
 
 
 def _lasting_shape(seed: str) -> Shape:
-    faults = [fault for fault in LastingFault if fault.needs_standby]
-    return replace(_shape(seed), lasting_fault=faults[_number(seed) % len(faults)])
+    faults = [fault for fault in reversed(LastingFault) if fault.can_disable_the_head]
+    zone_sizes = Random(f"{seed}/zones").choice(((1, 1, 1), (2, 2, 2), (1, 2, 1), (2, 1, 1)))
+    shape = replace(_shape(seed), gateways=sum(zone_sizes), zone_sizes=zone_sizes)
+    return replace(shape, lasting_fault=faults[_number(seed) % len(faults)])
 
 
 def _number(seed: str) -> int:
@@ -378,6 +428,9 @@ _SCRIPTS = (
     broken_link,
     flapping_head,
     takeover_without_bucket,
+    loaded_bucket_takeover,
+    flapping_route,
+    skewed_outage,
     lone_head,
     lost_standby_zone,
 )

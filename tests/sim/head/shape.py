@@ -6,8 +6,8 @@ from random import Random
 from tests.sim.availability.kinds import LastingFault
 from tests.sim.shape import Operation, Shape
 
-_LAYOUTS = ((3, 1),) * 6 + ((4, 1), (6, 2))
-"""The number of nodes, and of nodes in each zone."""
+_LAYOUTS = ((1, 1, 1),) * 5 + ((1, 1, 1, 1), (2, 2, 2), (1, 2, 1), (1, 1, 3), (2, 1, 1))
+"""The number of nodes in each zone."""
 
 
 def drawn_shape(seed: str) -> Shape:
@@ -15,12 +15,13 @@ def drawn_shape(seed: str) -> Shape:
     rng = Random(f"{seed}/layout")
     while not (shape := Shape.drawn(rng, seed, is_plain=True)).has_zones:
         pass
-    nodes, nodes_per_zone = rng.choice(_LAYOUTS)
+    nodes = sum(zone_sizes := rng.choice(_LAYOUTS))
     operations = (each for each in shape.operations if each is not Operation.CUT_POWER)  # it would cut a node twice
     shape = replace(
         shape,
         gateways=nodes,
-        nodes_per_zone=nodes_per_zone,
+        nodes_per_zone=min(zone_sizes),
+        zone_sizes=zone_sizes,
         gateways_per_node=min(shape.gateways_per_node, 2 if nodes == 3 else 1),
         has_nodes=True,
         watches_roles=True,

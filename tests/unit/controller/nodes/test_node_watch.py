@@ -191,6 +191,27 @@ def test_an_unresponsive_node_is_unavailable_unless_the_controller_is_cut_off(lo
     assert found == [frozenset(names.split()) for names in away]
 
 
+@pytest.mark.parametrize(
+    ("responding", "silent", "is_cut_off"),
+    [
+        pytest.param("c1", "b1 b2 b3", False, id="the largest of three zones"),
+        pytest.param("a1 a2 a3", "b1 c1", True, id="all other zones, although they are small"),
+        pytest.param("b1", "c1 d1 e1", True, id="three of five zones"),
+        pytest.param("c1", "b1 b2 b3 c2 c3", True, id="most nodes of every other zone"),
+        pytest.param("a1", "b1 b2", True, id="the second of two zones"),
+    ],
+)
+def test_zones_show_whether_the_controller_is_cut_off(responding, silent, is_cut_off):
+    """A node's zone is the first letter of its name, and the controller is in zone a."""
+    answers = dict.fromkeys(responding.split(), True) | dict.fromkeys(silent.split(), False)
+    detector, silent = FailureDetector(), set(silent.split())
+    places = {"zones": {node: node[0] for node in answers}, "own_zone": "a"}
+    detector.away(dict.fromkeys(answers, True), 1.0, **places)
+    assert detector.away(answers, 2.0, **places) == (set() if is_cut_off else silent)
+    assert detector.away(answers, 3.0, **places, lost=set(sorted(silent)[1:])) == (set() if is_cut_off else silent)
+    assert detector.away(answers, 4.0, **places, lost=silent) == silent
+
+
 def test_a_node_that_has_never_responded_gets_more_time():
     judge = FailureDetector()
     found = [judge.away({"b": False, "c": True}, now_s=now_s) for now_s in (5.0, 15.0, 15.1)]

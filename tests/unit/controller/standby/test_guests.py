@@ -112,6 +112,12 @@ async def test_only_a_guest_that_its_reserve_excuses_gets_more_time(cluster):
     assert await cluster.launcher.ping_leader(1) is None
 
 
+async def test_a_guest_on_an_unreachable_node_gets_no_more_time(cluster):
+    await cluster.launcher.replace_leader(1, ON_B)
+    cluster.launcher.context.nodes = [C]
+    assert await cluster.launcher.ping_leader(1) is None
+
+
 async def test_the_head_gets_no_partitions_before_the_hand_back(cluster):
     cluster.listening = {"a", "b"}
-    assert [await NodesWithoutRay(cluster).answers(node) for node in "abc"] == [False, True, False]
+    assert [await NodesWithoutRay(cluster, (), cluster).answers(node) for node in "abc"] == [False, True, False]

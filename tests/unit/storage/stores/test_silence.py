@@ -9,7 +9,7 @@ from raylog.model.errors import NotFoundError, RetryError
 from raylog.model.limits.storage import StoreLimits
 from raylog.storage.stores.memory_store import MemoryStore
 from raylog.storage.stores.retrying_store import RetryingStore
-from raylog.storage.stores.silence import is_responsive, report_silence
+from raylog.storage.stores.silence import has_lost_bucket, is_responsive, report_silence
 
 
 class Controller:
@@ -69,6 +69,24 @@ def test_an_unresponsive_bucket_is_reported_until_it_responds(run_virtual, watch
         controller.told.clear()
         await asyncio.sleep(100)
         assert controller.told == []
+        watch.cancel()
+        await asyncio.wait((watch,))
+
+    run_virtual(main())
+
+
+def test_only_an_unanswered_request_leads_to_probes(run_virtual, watched):
+    async def main():
+        bucket, store, _, watch = watched()
+        bucket.opens.clear()
+        assert not await has_lost_bucket(store)
+        assert not await is_responsive(store)
+        assert await has_lost_bucket(store)
+        assert await has_lost_bucket(store)
+        bucket.opens.set()
+        assert not await has_lost_bucket(store)
+        bucket.opens.clear()
+        assert not await has_lost_bucket(store)
         watch.cancel()
         await asyncio.wait((watch,))
 
