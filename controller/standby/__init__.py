@@ -1,4 +1,5 @@
-"""The standby controller, which serves a cluster while Ray's head is lost (docs/internals/processes.md).
+"""The standby controller, which serves a cluster while Ray's head is lost or cannot reach the bucket
+(docs/internals/processes.md).
 
 Ray can start no process without its head, so everything that a takeover needs is already running: the standby outside
 the head's zone, and *reserves* on the nodes that run leaders. A leader process that runs in a reserve is a *guest*.

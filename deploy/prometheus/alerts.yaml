@@ -107,7 +107,8 @@ groups:
           summary: The standby controller serves the cluster
           description: >-
             Garbage collection, tables and scaling wait until it hands back. If RaylogHeadLost fires too, start there.
-            Otherwise check that every node reaches the head, and read the controller's log on the head.
+            Otherwise check that every node reaches the head and that the head reaches the bucket, and read the
+            controller's log on the head.
 
       - alert: RaylogStandbyControllerUnready
         expr: last_over_time(max by (job, namespace) (raylog_controller_standby_unready)[1m:15s]) > 0

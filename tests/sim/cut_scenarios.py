@@ -123,7 +123,7 @@ async def cut_off(run: Run) -> None:
 
 
 async def without_bucket(run: Run) -> None:
-    """Cut a node off from the bucket. Spare the controller's node, because the controller needs the bucket to act."""
+    """Cut a node off from the bucket. Spare the controller's node, which only a standby could replace."""
     await _go_on(run, lambda run, node: run.cluster.bucket.cut_off(node, _CUT_S), _workers(run))
 
 

@@ -111,7 +111,12 @@ HAPPENED = {
     "lost_head_zone": {"power-cut": 4, "took-over": 3, "guest": 6, "stood-down": 3},
     "crash_without_head": {"took-over": 3, "guest": 7},
     "flapping_head": {"took-over": 6},
-    "lasting_head_loss": {"left-fault": 3, "power-cut": 3, "took-over": 3, "guest": 6},
+    "loaded_bucket_takeover": {"took-over": 3, "guest": 3, "stood-down": 3},
+    "flapping_route": {"took-over": 3, "stood-down": 3},
+    "lost_large_zone": {"power-cut": 6, "elsewhere": 3},
+    "loaded_beacons": {"mode-ended": 3, "spared": 3},
+    "stranded_target": {"mode-ended": 3},
+    "lasting_head_loss": {"left-fault": 3, "power-cut": 2, "cut-off": 1, "took-over": 3, "guest": 6},
 }
 """Least counts of what a scenario is about, in all of its seeds."""
 

@@ -53,7 +53,7 @@ def active_standby_controller(cluster: ClusterFacts) -> Iterator[Finding]:
             "back yet.",
             evidence=f"{_takeover(cluster, standby)} Until it hands back, garbage collection, tables and scaling wait.",
             advice="This is normal for a minute after the head has returned. If it lasts, check that every node "
-            "reaches the head, and read the controller's log there.",
+            "reaches the head and that the head reaches the bucket, and read the controller's log there.",
         )
 
 
