@@ -120,15 +120,16 @@ class SlotBackfill:
         )
 
 
-def truncated(event: BackfillChanged, last_offset: int) -> BackfillChanged:
-    """Return the event for the part of a slot that ends at ``last_offset``. The last segment keeps the timestamp and
-    size of its later batches, which can only delay its deletion."""
-    segments = tuple(
-        each._replace(
-            last_backfilled_offset=min(each.last_backfilled_offset, last_offset),
-            last_offset=min(each.last_offset, last_offset),
-        )
-        for each in event.segments
-        if each.first_backfilled_offset <= last_offset
+def up_to(segment: KafkaSegment, last_offset: int) -> KafkaSegment:
+    """Return the part of a segment that ends at ``last_offset``. It keeps the timestamp and size of the later batches,
+    so it never expires too early."""
+    return segment._replace(
+        last_backfilled_offset=min(segment.last_backfilled_offset, last_offset),
+        last_offset=min(segment.last_offset, last_offset),
     )
+
+
+def truncated(event: BackfillChanged, last_offset: int) -> BackfillChanged:
+    """Return the event for the part of a slot that ends at ``last_offset``."""
+    segments = tuple(up_to(each, last_offset) for each in event.segments if each.first_backfilled_offset <= last_offset)
     return BackfillChanged(partition=event.partition, segments=segments, expired_before_ms=event.expired_before_ms)

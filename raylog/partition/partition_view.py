@@ -1,7 +1,7 @@
 """The read-only side of a partition: its offsets, and the bounds for fetches, offset listings and deletions. It is
 synchronous and does no I/O."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from kio.schema.errors import ErrorCode
@@ -30,6 +30,7 @@ from raylog.partition.tail import Tail
 from raylog.partition.transaction_gate import TransactionGate
 from raylog.partition.transactions import Transactions
 from raylog.protocol.batches.batch import BatchHeader
+from raylog.storage.backfill_format import KafkaSegment
 
 _HIGH_WATERMARK: Final = -1
 """The offset in a DeleteRecords request that stands for the high watermark."""
@@ -283,6 +284,14 @@ class PartitionView:
         if not self.config.has_table:
             return self._log_end_offset
         return held_from(self.index, self.table_offset, self.config.table_hold_bytes)
+
+    def backfills(self) -> tuple[KafkaSegment, ...]:
+        """Return the Kafka segments with backfilled batches, as of the last flushed slot."""
+        return self._flushed.backfills.snapshot()
+
+    def follow_backfills(self, primary: Sequence[KafkaSegment] | None) -> None:
+        """Make the next appends repeat the primary cluster's ``backfills``, or decide for themselves if None."""
+        self._segments.primary = primary
 
     def protected_from(self, now_ms: int) -> int:
         """Return the first offset that time retention must keep, because Kafka would keep this backfilled batch."""

@@ -38,6 +38,7 @@ from raylog.partition.missing_markers import MarkerPlan, MissingMarkers, Outcome
 from raylog.protocol.batches.batch import BatchHeader
 from raylog.protocol.batches.message_sets import as_batches
 from raylog.source.records import Fetched, Wanted
+from raylog.storage.backfill_format import KafkaSegment
 
 _STEP_BATCHES: Final = 64
 _STEP_BYTES: Final = 1024 * 1024
@@ -81,6 +82,8 @@ async def _read_for(reader: OutcomeSearch | MarkerPlan, read_source: ReadSource)
 class PartitionCopy:
     def __init__(self, linked: LinkedPartition, write: WritePath, clock: Clock) -> None:
         self.linked = linked
+        self.primary_backfills: tuple[KafkaSegment, ...] | None = None
+        """In a standby cluster, the primary's segments with backfilled batches. A link's source does not tell."""
         self.place = linked.place
         self._hosted = linked.hosted
         self._core = linked.hosted.core
@@ -275,7 +278,9 @@ class PartitionCopy:
     def _append(self, records: Buffer, batches: list[CopiedBatch]) -> None:
         if self.is_over:
             return
+        self._core.follow_backfills(self.primary_backfills)
         self._write.appender.append_copied(self._hosted, records, batches)
+        self._core.follow_backfills(None)
         self._learn_epoch(batches[-1].header)
         linked, now_ms = self.linked, self._clock.wall_ms()
         for header, _ in batches:

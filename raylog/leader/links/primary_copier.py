@@ -242,6 +242,7 @@ class PrimaryCopier:
         fetched = Fetched(
             copy.place, offset, ErrorCode.none, end_offset, there.log_start_offset, -1, records, stable_offset
         )
+        copy.primary_backfills = there.backfills()
         try:
             with unexpected_as_fault():
                 size_bytes = await copy.take(fetched, lambda: now_s, partial(_read_again, bucket, there))

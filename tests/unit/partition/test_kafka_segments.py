@@ -1,6 +1,7 @@
 """The state that keeps a partition's backfills is bounded, and is stored only where there is a backfill."""
 
 import sys
+from random import Random
 
 import pytest
 
@@ -60,6 +61,18 @@ def test_too_many_segments_are_merged_so_that_none_leaves_early():
     for offset in range(0, 1995, 5):
         assert offset - 40 <= backfills.protected_from(0, NOW_MS - (1996 - offset) * HOUR_MS) <= offset
     assert backfills.protected_from(0, NOW_MS) == sys.maxsize
+
+
+@pytest.mark.parametrize("round_batches", [1, 7, 60])
+def test_a_standby_that_copies_much_later_has_the_segments_of_its_primary(round_batches):
+    config, rng = PartitionConfig(cleaning=CleaningConfig(segment_bytes=1000)), Random(round_batches)
+    ages_ms = [0] * 15 + [rng.choice((0, 0, 0, 2, 3)) * HOUR_MS for _ in range(30)] + [0] * 15
+    standby, later_ms = KafkaSegments(Backfills(), OffsetIndex(IndexSnapshot()), Tail()), NOW_MS + 24 * HOUR_MS
+    for at, age_ms in enumerate(ages_ms):
+        if at % round_batches == 0:
+            standby.primary = load(ages_ms[: at + round_batches], config)[0].snapshot()
+        standby.append(at, at, NOW_MS - age_ms, 100, config, 0, later_ms)
+    assert standby.backfills.snapshot() == standby.primary != ()
 
 
 def test_a_part_of_a_slot_has_only_its_own_segments():
