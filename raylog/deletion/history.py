@@ -2,7 +2,7 @@
 marker object ask for history:
 
 - A ``HistoryWindow`` retains a sliding window, such as the last seven days. It never reaches back before the marker was
-  written.
+  written. A shorter window that is written later narrows it, so that it still covers the period that is wanted.
 - A ``TopicDeletionNotice`` retains everything since a topic's deletion. The garbage collector removes it after the
   grace period, and only then checks for restores in progress. So a restore that has announced itself with a
   ``CreationHold``, and still finds the notice, can rely on it.
@@ -14,7 +14,8 @@ All times are by the store's clock.
 """
 
 import contextlib
-from collections.abc import Iterable
+import math
+from collections.abc import Collection
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -22,7 +23,7 @@ from raylog.model.errors import AlreadyExistsError
 from raylog.model.runtime.clock import Random
 from raylog.storage.key_set import KeySet
 from raylog.storage.keys import BEGUN_BRANCHES_PREFIX, DELETIONS_PREFIX, number_of
-from raylog.storage.marker_store import history_windows, put_marker
+from raylog.storage.marker_store import history_windows, put_marker, window_s
 from raylog.storage.markers import HistoryWindow
 from raylog.storage.store_clock import CLOCK_SKEW_MS, surely_before
 from raylog.storage.stores.object_store import ObjectMeta, ObjectStore
@@ -41,11 +42,11 @@ class Past:
     """The objects that the cluster needed at ``oldest_ms``."""
 
 
-def oldest_moment(markers: Iterable[ObjectMeta], now_ms: int) -> int | None:
-    """Return the oldest point in time that must stay readable, on the store's clock, or None if ``markers`` is empty.
-    Each marker object asks to retain a number of seconds of history, but none from before it was written."""
+def oldest_moment(markers: Collection[ObjectMeta], now_ms: int) -> int | None:
+    """Return the oldest point in time that the history windows ``markers`` keep readable, on the store's clock, or None
+    if there are none."""
     return min(
-        (max(marker.modified_ms + CLOCK_SKEW_MS, now_ms - 1000 * number_of(marker.key)) for marker in markers),
+        (max(marker.modified_ms + CLOCK_SKEW_MS, now_ms - 1000 * window_s(marker, markers)) for marker in markers),
         default=None,
     )
 
@@ -77,12 +78,17 @@ async def forget_deletions(store: ObjectStore, *, aged_before_ms: int) -> None:
 async def keep_history(store: ObjectStore, seconds: int, rng: Random) -> None:
     """Set how many ``seconds`` of the bucket's history stay available for branches and restores. 0 keeps none.
 
-    Each setting is stored as a marker object, which protects only the history after its own creation. Existing markers
-    with a shorter period therefore stay, so that extending the period loses nothing. Markers with a longer period are
-    removed, and the history that they protected is given up.
+    Each setting is stored as a marker object, which protects only the history after its own creation. Earlier markers
+    therefore stay, unless they protect nothing more. Shortening thus keeps the period that is still wanted.
     """
     markers = await history_windows(store)
-    if seconds:
-        with contextlib.suppress(AlreadyExistsError):  # the same window is already in effect
-            await put_marker(store, HistoryWindow(seconds=seconds), rng)
-    await store.delete([marker.key for marker in markers if number_of(marker.key) > seconds])
+    if not seconds:
+        return await store.delete([marker.key for marker in markers])
+    narrowed = {number_of(marker.key) for marker in markers if window_s(marker, markers) < number_of(marker.key)}
+    while seconds in narrowed:  # that key still protects earlier history, so the new window gets a second more
+        seconds += 1
+    with contextlib.suppress(AlreadyExistsError):  # the same window is already in effect
+        await put_marker(store, HistoryWindow(seconds=seconds), rng)
+    markers = await history_windows(store)
+    set_ms = max((marker.modified_ms for marker in markers if number_of(marker.key) == seconds), default=math.inf)
+    await store.delete([each.key for each in markers if number_of(each.key) > seconds and each.modified_ms >= set_ms])

@@ -2,6 +2,7 @@
 RetryError."""
 
 import contextlib
+from collections.abc import Collection
 
 from raylog.model.errors import AlreadyExistsError, NotFoundError
 from raylog.model.runtime.clock import Random
@@ -10,6 +11,7 @@ from raylog.storage.keys import (
     HISTORY_PREFIX,
     NEEDED_BY_BRANCHES_PREFIX,
     PROMOTION_KEY,
+    number_of,
 )
 from raylog.storage.markers import (
     NUMBER_BITS,
@@ -46,6 +48,11 @@ async def history_windows(store: ObjectStore) -> list[ObjectMeta]:
     """List the marker objects that set how much history the bucket retains for branches and restores. The number in
     each key is that duration in seconds."""
     return [found async for found in store.list(HISTORY_PREFIX)]
+
+
+def window_s(marker: ObjectMeta, markers: Collection[ObjectMeta]) -> int:
+    """Return how many seconds of history a ``HistoryWindow`` retains, once later, shorter ``markers`` apply."""
+    return min(number_of(each.key) for each in markers if each == marker or each.modified_ms > marker.modified_ms)
 
 
 async def announce_deletion(store: ObjectStore, rng: Random) -> None:

@@ -261,9 +261,6 @@ def history(
     """Show or set how much history the bucket keeps for point-in-time branches and restores.
 
     Within the history window, the bucket retains deleted, expired and compacted data, which takes extra storage.
-
-    Shortening the window restarts the history: after a change from 7d to 1d, even the last day is no longer protected
-    from garbage collection. Restore or branch what you need first. Extending the window loses nothing.
     """
     seconds = None if keep is None else 0 if keep == "0" else seconds_of(keep, "--keep")
     oldest_ms = asyncio.run(_history(parent, seconds))

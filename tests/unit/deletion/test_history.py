@@ -1,6 +1,9 @@
+import asyncio
 from random import Random
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
 from raylog.deletion.collector import collect_garbage, collectable
 from raylog.deletion.history import Past, forget_deletions, keep_history, kept_since, oldest_moment
@@ -39,7 +42,7 @@ async def test_history_covers_the_window_but_not_the_time_before_it_was_set():
     assert await oldest() == clock.wall_ms() - 10 * DAY_S * 1000 + CLOCK_SKEW_MS
 
     await keep_history(store, DAY_S, rng)
-    assert await oldest() == clock.wall_ms() + CLOCK_SKEW_MS
+    assert await oldest() == clock.wall_ms() - DAY_S * 1000
     await keep_history(store, 0, rng)
     assert await oldest() is None
 
@@ -52,6 +55,25 @@ async def test_returning_to_an_earlier_shorter_window_keeps_its_history():
     clock.now_s += 30 * DAY_S
     await keep_history(store, DAY_S, rng)
     assert await kept_since(store, clock.wall_ms()) == clock.wall_ms() - DAY_S * 1000
+
+
+@given(st.lists(st.tuples(st.sampled_from([0, 1, 2, 7]), st.sampled_from([0.1, 1.5, 9])), min_size=1, max_size=8))
+@pytest.mark.long
+def test_a_change_of_the_window_keeps_the_wanted_history_and_claims_none_that_is_gone(changes):
+    async def check():
+        clock, rng = ManualClock(), Random(1)
+        store = MemoryStore(clock)
+        for days, passing in changes:
+            before_ms = await kept_since(store, clock.wall_ms()) or clock.wall_ms()
+            await keep_history(store, days * DAY_S, rng)
+            wanted_ms = pytest.approx(max(before_ms, clock.wall_ms() - days * DAY_S * 1000), abs=10_000)
+            assert await kept_since(store, clock.wall_ms()) == (wanted_ms if days else None)
+            clock.now_s += passing * DAY_S
+            if days and passing > days:
+                wanted_ms = pytest.approx(clock.wall_ms() - days * DAY_S * 1000, abs=10_000)
+                assert await kept_since(store, clock.wall_ms()) == wanted_ms
+
+    asyncio.run(check())
 
 
 async def test_a_deletion_keeps_its_point_in_time_until_it_is_forgotten():
