@@ -12,7 +12,7 @@ from typing import NamedTuple, Protocol
 from raylog.controller.metadata.state import MetadataState
 from raylog.controller.standby_posts import StandbyLauncher
 from raylog.model.ids import LeaderId, TopicId, TopicPartition
-from raylog.model.replicated import Positions
+from raylog.model.replicated import GroupOffset, Positions
 from raylog.model.role_watch import ProcessId
 from raylog.model.routing import LeaderEndpoint
 from raylog.model.standby import OpenTransaction
@@ -191,6 +191,8 @@ class PastTopic:
     partitions: tuple[PastPartition, ...]
     unsure: frozenset[LeaderId] = frozenset()
     """The leaders whose WALs may have held additional records of the topic."""
+    offsets: tuple[GroupOffset, ...] | None = ()
+    """The groups' positions, under the topic's new id. None if the bucket has not retained them."""
 
 
 class Past(Protocol):

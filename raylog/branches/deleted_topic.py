@@ -39,9 +39,10 @@ _PAUSE_S: Final = 0.5
 
 async def find_deleted_topic(
     store: ObjectStore, name: str, now_ms: int, clock: Clock, rng: Random, limits: LogLimits
-) -> tuple[TopicState, list[Partition]]:
+) -> tuple[TopicState, list[Partition], int]:
     """Return the metadata and final partition states of the most recently deleted topic called ``name``, including
-    every acknowledged record. ``now_ms`` is on the store's clock.
+    every acknowledged record. Also return a retained point in time just before the deletion. That time and ``now_ms``
+    are on the store's clock.
 
     Raises InvalidError if the bucket retains no such topic, and RetryError if a leader has not released its partitions
     in time. Also raises CorruptError.
@@ -69,7 +70,7 @@ async def find_deleted_topic(
         await search.catch_up(is_present=is_present)
         polls += is_present
         step_ms *= 2
-    return topic, search.partitions
+    return topic, search.partitions, view.checkpoints_until_ms
 
 
 class _WithoutLaterCheckpoints(Moment):

@@ -20,6 +20,7 @@ from typing import Final
 
 from raylog.branches.create import HeldSnapshot, hold_snapshot
 from raylog.branches.deleted_topic import find_deleted_topic
+from raylog.branches.past_offsets import offsets_at_deletion, offsets_at_snapshot
 from raylog.branches.unflushed import Unflushed
 from raylog.bucket.open_transactions import Commit, committing, end_transactions
 from raylog.bucket.source import Source
@@ -34,6 +35,7 @@ from raylog.leader_log.row_location import object_key
 from raylog.model.errors import InvalidError, NotFoundError
 from raylog.model.ids import LeaderId, LogEpoch, TopicId, TopicPartition
 from raylog.model.limits import Limits
+from raylog.model.replicated import GroupOffset
 from raylog.model.routing import TransactionsTopic
 from raylog.model.runtime.clock import Clock, Random
 from raylog.partition.partition import Partition
@@ -66,8 +68,10 @@ async def find_topic(
         if at_ms:
             topic, found = await _topic_at_snapshot(begun, unflushed, name)
             committed = await _committed(begun, unflushed, found)
+            offsets = await offsets_at_snapshot(begun.source, unflushed, topic)
         else:
-            topic, found = await find_deleted_topic(store, name, begun.moment_ms, clock, rng, limits.log)
+            topic, found, before_ms = await find_deleted_topic(store, name, begun.moment_ms, clock, rng, limits.log)
+            offsets = await offsets_at_deletion(store, topic, before_ms, begun.moment_ms, clock, rng, limits.log)
         keys = await begun.find_objects(referenced_objects(store, found))
         if not await are_retained(store, keys, begun.moment_ms, clock, await unflushed.later_slots()):
             raise InvalidError(NOT_KEPT)
@@ -93,6 +97,7 @@ async def find_topic(
         replication_factor=topic.replication_factor,
         next_wal=topic.next_wal,
         unsure=unflushed.unsure,
+        offsets=None if offsets is None else tuple(_moved(one, cores[one.partition.partition]) for one in offsets),
         partitions=tuple(
             PastPartition(partition.leader_id, handovers[partition.leader_id], core.epochs.latest)
             for partition, core in zip(topic.partitions, cores, strict=True)
@@ -146,6 +151,10 @@ def _with_topic_id(core: Partition, topic_id: TopicId) -> Partition:
     """Return a copy of the partition under the topic's new id."""
     partition = TopicPartition(topic_id, core.partition.partition)
     return Partition(partition=partition, topic_name=core.topic_name, config=core.config, snapshot=core.snapshot())
+
+
+def _moved(position: GroupOffset, core: Partition) -> GroupOffset:
+    return position.within(core.high_watermark)._replace(partition=core.partition)
 
 
 def _handed(core: Partition) -> LedSnapshot:

@@ -1,16 +1,20 @@
 """Rebuilds the state of a cluster's group and transaction coordinators, by replaying their internal topics from the
 bucket. Each update reads only the records appended since the previous update."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Protocol
 
 from raylog.bucket.open_transactions import coordinator_records
+from raylog.controller.metadata.entities import TopicState
 from raylog.coordination.effects import Place
+from raylog.coordination.inheritance import share_positions
 from raylog.coordination.live_groups import LiveGroups
 from raylog.coordination.records import CommittedOffset
+from raylog.coordination.share.group import ShareGroup
 from raylog.coordination.transactions import records
 from raylog.coordination.transactions.state import Status, Transaction
 from raylog.model.ids import TopicPartition
+from raylog.model.replicated import GroupOffset
 from raylog.partition.partition import Partition
 from raylog.storage.stores.object_store import ObjectStore
 
@@ -107,3 +111,19 @@ def committed_offsets(
                     found[target] = staged
         for target, one in found.items():
             yield group_id, Place(*target), one
+
+
+def group_positions(
+    groups: LiveGroups, place: Place, commits: Commits, topic_named: Callable[[str], TopicState | None]
+) -> Iterator[GroupOffset]:
+    """Yield the positions of all kinds of groups in ``place``, a partition of ``__consumer_offsets``, for the topics
+    that ``topic_named`` finds. Positions in earlier topics of the same names are omitted."""
+    for group_id, (name, number), one in committed_offsets(groups, place, commits):
+        topic = topic_named(name)
+        if topic is not None and one.topic_id in (None, topic.topic_id) and number < len(topic.partitions):
+            yield GroupOffset(group_id, name, TopicPartition(topic.topic_id, number), one.offset, one.metadata)
+    for group in groups.groups.values():
+        for position in share_positions(group) if isinstance(group, ShareGroup) else ():
+            topic, (topic_id, number) = topic_named(position.topic), position.partition
+            if topic is not None and topic.topic_id == topic_id and number < len(topic.partitions):
+                yield position

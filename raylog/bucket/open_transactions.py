@@ -10,8 +10,10 @@ from raylog.bucket.log_range import log_range, splits
 from raylog.bucket.source import Source
 from raylog.coordination import records
 from raylog.coordination.effects import KeyValue, Place
+from raylog.coordination.inheritance import share_partition, share_positions
 from raylog.coordination.live_groups import LiveGroups
-from raylog.coordination.records import CommittedOffset, OffsetKey, PendingKey
+from raylog.coordination.records import CommittedOffset, OffsetKey, Part, PendingKey
+from raylog.coordination.share.group import ShareGroup
 from raylog.coordination.state_log import Replay
 from raylog.coordination.transactions import records as transaction_records
 from raylog.coordination.transactions.state import LAST_EPOCH, NO_EPOCH, Ending, Status, Transaction
@@ -87,7 +89,7 @@ async def make_consistent(
     - Open transactions are aborted and their producers fenced, unless their commit is in progress.
     - A coordinator's producer epochs are raised to those that the partitions have seen. If it gave out such an epoch
       again, a partition would acknowledge the new producer's batches as duplicates, without writing them.
-    - Committed offsets beyond a partition's log end are lowered to that end.
+    - Committed offsets and share groups' positions beyond a partition's log end are lowered to that end.
     - With ``keeps_links``, linked topics and the transactions that write to them are left to their source cluster.
     """
     source.assign_moving()  # a moving partition may be a coordinator, or have open transactions
@@ -175,6 +177,9 @@ def _repaired_offsets(
         end = ends.get(place, one.offset)
         return replace(one, offset=end, leader_epoch=-1) if end < one.offset else None
 
+    for group in groups.groups.values():
+        if isinstance(group, ShareGroup):
+            yield from _lowered_positions(group, ends)
     for group_id, offsets in groups.offsets.items():
         for topic, number, one in offsets.items():
             if back := clamped((topic, number), one):
@@ -188,6 +193,13 @@ def _repaired_offsets(
                     yield KeyValue(key, None)
                 elif back := clamped(place, one):
                     yield KeyValue(key, records.encode_pending(epoch, back))
+
+
+def _lowered_positions(group: ShareGroup, ends: Mapping[tuple[str, int], int]) -> Iterator[KeyValue]:
+    for one in list(share_positions(group)):
+        if (end := ends.get((one.topic, one.partition.partition), one.offset)) < one.offset:
+            group.put(one.partition, share_partition(one.within(end)))
+            yield group.record(group.key(Part.PARTITION, one.partition))
 
 
 async def end_transactions(

@@ -7,10 +7,12 @@ from typing import Final
 
 from raylog.bucket.source import Source
 from raylog.controller.metadata.state import MetadataState
+from raylog.leader_log.followed_log import FollowedLog
 from raylog.model.ids import LeaderId
 from raylog.model.runtime.clock import Clock
 from raylog.storage.checkpoint import list_checkpoints
 from raylog.storage.common_moment import NOTICE_S, SnapshotResponse, request_snapshot
+from raylog.storage.identity import is_copy, read_identity
 from raylog.storage.in_parallel import in_parallel
 from raylog.storage.keys import METADATA_PREFIX, leader_prefix, log_prefix, slot_key
 from raylog.storage.store_clock import surely_before
@@ -60,6 +62,29 @@ async def flushed_present(source: Source, clock: Clock, step: Callable[[str], No
         if ends := await _ends(source.store, leaders.union(source.metadata.leaders), responses, surely_before(request)):
             return Present(moment_ms=request.modified_ms + 1000 * NOTICE_S, ends=ends, confirmed=frozenset(responses))
     return Present(moment_ms=until_ms)
+
+
+async def flush_leaders(source: Source, leaders: Collection[LeaderId], clock: Clock) -> frozenset[LeaderId]:
+    """Make ``leaders`` flush every record that they have acknowledged, and return those that may not have. Unlike
+    ``flushed_present``, this gives no consistent snapshot. Refresh ``source`` afterwards to see the records.
+
+    Nothing is written to the bucket if all have an object WAL or have stopped cleanly. Raises the store's errors.
+    """
+    wanted = Present().unsure(source.metadata).intersection(leaders)
+    if not wanted or (not (await read_identity(source.store)).bucket_id and await is_copy(source.store)):
+        return frozenset()  # a copy that no cluster has started on has no WAL
+    if not (running := await _not_closed(source, wanted)):
+        return running
+    responses = (await request_snapshot(source.store, running.issubset, clock)).responses
+    return await _not_closed(source, running.difference(responses))
+
+
+async def _not_closed(source: Source, leaders: frozenset[LeaderId]) -> frozenset[LeaderId]:
+    if leaders:
+        await source.refresh_leaders()
+    logs = [log for log in source.leaders if log.leader_id in leaders]
+    closed = await in_parallel(FollowedLog.is_closed, logs, concurrency=_LOG_CONCURRENCY)
+    return leaders.difference(log.leader_id for log, is_closed in zip(logs, closed, strict=True) if is_closed)
 
 
 def _leading(metadata: MetadataState) -> set[LeaderId]:

@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterator, Sequence
 from contextlib import AsyncExitStack, suppress
 from typing import Final
 
-from raylog.bucket.coordinator_logs import Commits, CoordinatorLogs, Transactions, committed_offsets
+from raylog.bucket.coordinator_logs import Commits, CoordinatorLogs, Transactions, group_positions
 from raylog.bucket.source import Source
 from raylog.controller.metadata.state import MetadataState
 from raylog.controller.ports import LastRecords
@@ -199,15 +199,12 @@ class PrimaryBucket:
         return await self._reader.transactions.update(self._partitions(TransactionsTopic))
 
     async def _group_offsets(self, commits: Commits) -> list[GroupOffset]:
-        found = []
-        for coordinator, groups in enumerate(await self._reader.groups.update(self._partitions(GroupsTopic))):
-            for group_id, (name, number), one in committed_offsets(groups, Place(GroupsTopic, coordinator), commits):
-                topic = self._source.metadata.topic(name)
-                if topic is not None and one.topic_id in (None, topic.topic_id) and number < len(topic.partitions):
-                    found.append(
-                        GroupOffset(group_id, name, TopicPartition(topic.topic_id, number), one.offset, one.metadata)
-                    )
-        return found
+        coordinators = await self._reader.groups.update(self._partitions(GroupsTopic))
+        return [
+            position
+            for number, groups in enumerate(coordinators)
+            for position in group_positions(groups, Place(GroupsTopic, number), commits, self._source.metadata.topic)
+        ]
 
     async def _committed(self) -> frozenset[OpenTransaction]:
         """Refresh the primary's logs, and return the transactions that are still open in a partition although their

@@ -32,6 +32,7 @@ from raylog.client.topics import (
     is_override,
     settings_of,
 )
+from raylog.doctor.findings import count
 from raylog.model.errors import InvalidError, RaylogError, RetryError
 from raylog.model.runtime.clock import SystemClock
 from raylog.model.settings.topic_config import TABLE, TABLE_RETRY, has_table
@@ -212,18 +213,28 @@ def restore(
     ] = None,
     json: Json = False,
 ) -> None:
-    """Restore a deleted topic, or an earlier state of a topic, with its records and settings.
+    """Restore a deleted topic, or an earlier state of a topic, with its records, settings and group offsets.
 
     No data is copied. By default, a deleted topic can be restored for an hour, or for a minute if the bucket is a local
     folder. --at accepts any point in time for which the bucket still holds all data. Use 'raylog branch history' to
     keep a longer history.
     """
     at_ms = 0 if at is None else whole_second_of(at, "--at")
-    warn_unflushed(restore_topic(cluster, name, at_ms, new_name or ""))
-    if json:
-        return print_json({"name": new_name or name, "restored": True})
+    unsure, groups = restore_topic(cluster, name, at_ms, new_name or "")
+    warn_unflushed(unsure)
     beside = f" as '{new_name}'" if new_name else ""
-    note(f"Restored topic '{name}'{beside}, as it was {f'at {time_text(at_ms)}' if at_ms else 'when it was deleted'}.")
+    when = f"at {time_text(at_ms)}" if at_ms else "when it was deleted"
+    if json:
+        print_json({"name": new_name or name, "restored": True})
+    else:
+        note(f"Restored topic '{name}'{beside}, as it was {when}.")
+    if groups is None:
+        raise InvalidError(
+            "The records are restored, but the bucket has not kept the groups' offsets of that time: set them with "
+            "'raylog groups reset-offsets' before you start the consumers."
+        )
+    if groups and not json:
+        note(f"Restored the offsets of {count(groups, 'group')}.")
 
 
 @topics.command()

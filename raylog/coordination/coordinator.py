@@ -30,6 +30,7 @@ from raylog.coordination.effects import (
     TopicsCreated,
 )
 from raylog.coordination.group import Group
+from raylog.coordination.inheritance import InheritOffsets, inherit
 from raylog.coordination.internal import ClientRequest
 from raylog.coordination.known_cluster import KnownCluster
 from raylog.coordination.live_groups import LiveGroups
@@ -163,6 +164,7 @@ _MAY_CHANGE_TYPE: Final = frozenset({JoinGroupRequest, ConsumerGroupHeartbeatReq
 """The requests that can convert an existing group to another type, or replace it."""
 
 _ALLOWS_EMPTY_GROUP_ID: Final = (
+    InheritOffsets,
     homes.SettleGroup,
     homes.StartGroup,
     OffsetCommitRequest,
@@ -302,7 +304,7 @@ class GroupCoordinator:
             group = None
         if group is None:
             if _makes_group(request):
-                group = self._live.new_group(_KIND_OF.get(request.__class__, ClassicGroup).type, group_id)
+                group = self._live.new_group(_kind_made_by(request).type, group_id)
                 group.last_ref = self._log.last_ref
         elif isinstance(request, ConsumerGroupHeartbeatRequest) and isinstance(group, ClassicGroup):
             group = self.groups[group_id] = migration.upgrade_group(collector, group, request)
@@ -338,6 +340,8 @@ class GroupCoordinator:
                 return descriptions.deleted(group)
             case homes.SettleGroup():
                 return homes.settle(collector, self.homes, offsets, request)
+            case InheritOffsets():
+                return inherit(collector, group, offsets, request)
             case homes.StartGroup():
                 if isinstance(group, ClassicGroup) and group.initial_delay is not None:
                     rebalance.complete_join(collector, group)
@@ -427,8 +431,16 @@ class GroupCoordinator:
         self._log.validate()
 
 
+def _kind_made_by(request: Any) -> type[Group]:
+    if isinstance(request, InheritOffsets) and request.is_for_share_group:
+        return ShareGroup
+    return _KIND_OF.get(request.__class__, ClassicGroup)
+
+
 def _makes_group(request: Any) -> bool:
     match request:
+        case InheritOffsets():
+            return True
         case JoinGroupRequest():
             return request.member_id == NO_MEMBER_ID
         case homes.SettleGroup() | homes.StartGroup() | share_groups.AlterShareGroupOffsetsRequest():

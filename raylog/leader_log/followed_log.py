@@ -6,16 +6,16 @@ from typing import NamedTuple
 from raylog.leader_log.checkpoint_format import state_at
 from raylog.leader_log.handover_reader import HandoverReader
 from raylog.leader_log.log_state import LogState
-from raylog.model.errors import reading
+from raylog.model.errors import NotFoundError, reading
 from raylog.model.ids import LeaderId, LogEpoch
 from raylog.model.limits.storage import LogLimits
 from raylog.model.runtime.clock import Clock, Random
 from raylog.storage.checkpoint import Checkpoint
 from raylog.storage.data_object import SlotMeta, decode_meta
-from raylog.storage.keys import handover_key, leader_prefix
-from raylog.storage.log_replay import LogReplayer
+from raylog.storage.keys import handover_key, leader_prefix, slot_key
+from raylog.storage.log_replay import FIRST_SLOT, LogReplayer
 from raylog.storage.log_store import LogStore
-from raylog.storage.slot_events import TakeOver
+from raylog.storage.slot_events import TakeOver, WalPosition, closing_events
 from raylog.storage.slot_format import Slot, SlotKind
 from raylog.storage.stores.object_store import ObjectMeta, ObjectStore
 
@@ -45,8 +45,8 @@ class FollowedLog:
         self._store = store
         self._prefix = leader_prefix(leader_id)
         self._reader = HandoverReader(store)
-        log_store = LogStore(store, self._prefix, clock, rng, replace(limits, hedges=0))  # this read is not urgent
-        self._replayer = LogReplayer(log_store, self._begin, self._apply)
+        self._log = LogStore(store, self._prefix, clock, rng, replace(limits, hedges=0))  # this read is not urgent
+        self._replayer = LogReplayer(self._log, self._begin, self._apply)
 
     @property
     def next_slot(self) -> int:
@@ -68,6 +68,22 @@ class FollowedLog:
         self._reader = HandoverReader(self._store)  # reset its cache, which would otherwise grow without bound
         with reading(f"The log '{self._prefix}'"):
             await self._replayer.catch_up()
+
+    async def is_closed(self) -> bool:
+        """Return whether the leader had no unflushed records as of the last slot read, because it had stopped cleanly
+        or had never started. Raises CorruptError or RetryError."""
+        if self.next_slot == FIRST_SLOT:
+            return True
+        key = slot_key(self._prefix, self.next_slot - 1)
+        try:
+            record, meta = await self._log.read_slot(await self._store.head(key))
+        except NotFoundError:
+            return False
+        if record.kind is not SlotKind.APPEND or record.epoch != self.epoch or record.body_bytes:
+            return False
+        with reading(f"'{key}'"):
+            events = list(decode_meta(meta).events)
+        return bool(events) and isinstance(events[-1], WalPosition) and events[-2:] == closing_events(events[-1])
 
     async def pass_over(self, found: ObjectMeta) -> SlotMeta:
         """Read the log's next slot, and return its metadata. This advances the read position, but does not apply the

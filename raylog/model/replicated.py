@@ -9,16 +9,58 @@ from dataclasses import dataclass, field
 from itertools import chain
 from typing import NamedTuple
 
-from raylog.model.ids import TopicPartition
+from raylog.model.ids import LeaderId, TopicId, TopicPartition
 from raylog.model.standby import OpenTransaction
 
 
+class Unfinished(NamedTuple):
+    """A range of offsets that a share group has received, but not finished."""
+
+    first: int
+    last: int
+    deliveries: int
+    state: int
+    """0 if the records are available, or negative if they await dead-lettering (``coordination.share.partition``)."""
+
+
 class GroupOffset(NamedTuple):
+    """A group's position in one partition."""
+
     group_id: str
     topic: str
     partition: TopicPartition
     offset: int
+    """The committed offset, or the first offset that a share group has never received."""
     metadata: str
+    unfinished: tuple[Unfinished, ...] | None = None
+    """None unless the group is a share group."""
+
+    def within(self, end_offset: int) -> GroupOffset:
+        """Return the position in a copy of the partition that ends at ``end_offset``. The group may have consumed
+        records that the copy lacks. New records will reuse those offsets, and must not be skipped."""
+        if self.offset <= end_offset:
+            return self
+        kept = self.unfinished and tuple(
+            each._replace(last=min(each.last, end_offset - 1)) for each in self.unfinished if each.first < end_offset
+        )
+        return self._replace(offset=end_offset, unfinished=kept)
+
+
+class RestoredOffsets(NamedTuple):
+    """Positions in a topic that is being restored, for the groups of one partition of ``__consumer_offsets``."""
+
+    topic_id: TopicId
+    coordinator: int
+    offsets: tuple[GroupOffset, ...]
+
+
+class Restored(NamedTuple):
+    """The outcome of a topic restore."""
+
+    unsure: frozenset[LeaderId]
+    """The leaders that may have had unflushed records, which the restored topic would lack."""
+    groups: int | None
+    """The number of groups whose positions were restored, or None if the bucket has not retained them."""
 
 
 class TransactionalProducer(NamedTuple):
@@ -36,7 +78,7 @@ class Positions:
     ends: Mapping[TopicPartition, int] = field(default_factory=dict)
     """End offsets. A partition that is moving between leaders may be missing."""
     offsets: tuple[GroupOffset, ...] = ()
-    """Committed offsets. They may exceed ``ends``, because each leader flushes to the bucket at its own pace."""
+    """The groups' positions. They may exceed ``ends``, because each leader flushes at its own pace."""
     group_log_ends: tuple[int, ...] = ()
     """The end offsets of ``__consumer_offsets``, used to tell which of two ``Positions`` is older."""
     committed: frozenset[OpenTransaction] = frozenset()

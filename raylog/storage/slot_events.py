@@ -98,6 +98,12 @@ class WalPosition:
     lsn: int
 
 
+def closing_events(position: WalPosition) -> list[WalPosition]:
+    """Return the events of a leader's *closing slot*, the last that it writes when it stops cleanly. While a log ends
+    with such a slot, its WAL has no unflushed records. The repetition tells it from other slots without records."""
+    return [position, position]
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SegmentPut:
     """A log event that announces a segment which compaction is about to write. It protects the segment from garbage

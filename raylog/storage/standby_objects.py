@@ -11,6 +11,7 @@ might bring back a revoked user.
 import json
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import asdict
+from itertools import starmap
 from typing import Any, Final
 from uuid import UUID
 
@@ -24,6 +25,7 @@ from raylog.model.replicated import (
     PromotionReport,
     ReplicatedState,
     TransactionalProducer,
+    Unfinished,
 )
 from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.clock import Random
@@ -38,7 +40,8 @@ from raylog.storage.slot_format import WRITER_ID_BYTES, SlotKind
 from raylog.storage.state_object import decode_state, encode_state
 from raylog.storage.stores.object_store import ObjectStore
 
-VERSION: Final = 1
+VERSION: Final = 2
+"""Adds the positions of share groups. Objects without any have version 1."""
 _SEQUENCE_BITS: Final = 32
 _RANDOM_BITS: Final = 63
 
@@ -106,6 +109,7 @@ def verify_standby_object(data: bytes, key: str) -> None:
 
 def encode_replicated_state(state: ReplicatedState) -> bytes:
     positions = state.positions
+    has_shares = any(one.unfinished is not None for one in positions.offsets)
     return _json(
         {
             "slot": state.slot,
@@ -113,12 +117,13 @@ def encode_replicated_state(state: ReplicatedState) -> bytes:
             "settings_ms": state.settings_ms,
             "positions_ms": state.positions_ms,
             "ends": list(positions.ends.items()),
-            "offsets": positions.offsets,
+            "offsets": [one[:-1] if one.unfinished is None else one for one in positions.offsets],
             "group_log_ends": positions.group_log_ends,
             "committed": sorted(positions.committed),
             "producers": positions.producers,
             "final_ends": None if state.final_ends is None else list(state.final_ends.items()),
-        }
+        },
+        version=VERSION if has_shares else 1,
     )
 
 
@@ -126,9 +131,7 @@ def decode_replicated_state(data: bytes, key: str) -> ReplicatedState:
     def state(values: dict[str, Any]) -> ReplicatedState:
         positions = Positions(
             ends=dict(_places(values["ends"])),
-            offsets=tuple(
-                GroupOffset(group, topic, _partition(row), *rest) for group, topic, row, *rest in values["offsets"]
-            ),
+            offsets=tuple(starmap(_group_offset, values["offsets"])),
             group_log_ends=tuple(values["group_log_ends"]),
             committed=frozenset(_places(values["committed"])),
             producers=tuple(TransactionalProducer(*row) for row in values["producers"]),
@@ -169,8 +172,8 @@ def decode_promotion_report(data: bytes, key: str) -> PromotionReport:
     return _decoded(data, key, report)
 
 
-def _json(values: Mapping[str, object]) -> bytes:
-    return json.dumps({"version": VERSION, **values}, separators=(",", ":"), default=str).encode()
+def _json(values: Mapping[str, object], *, version: int = 1) -> bytes:
+    return json.dumps({"version": version, **values}, separators=(",", ":"), default=str).encode()
 
 
 def _object(key: str, meta: bytes, rng: Random) -> list[Buffer]:
@@ -189,6 +192,11 @@ def _decoded[T](data: bytes, key: str, build: Callable[[dict[str, Any]], T]) -> 
         return build(values)
     except (ValueError, KeyError, TypeError) as error:
         raise CorruptError(f"'{key}' cannot be decoded: {error!r}") from error
+
+
+def _group_offset(group: str, topic: str, row: Any, offset: int, metadata: str, unfinished: Any = None) -> GroupOffset:
+    ranges = None if unfinished is None else tuple(starmap(Unfinished, unfinished))
+    return GroupOffset(group, topic, _partition(row), offset, metadata, ranges)
 
 
 def _partition(row: Any) -> TopicPartition:

@@ -1,5 +1,7 @@
 """The golden files of the objects under ``follower/``."""
 
+import re
+from dataclasses import replace
 from functools import partial
 from uuid import UUID
 
@@ -12,6 +14,7 @@ from raylog.model.replicated import (
     PromotionReport,
     ReplicatedState,
     TransactionalProducer,
+    Unfinished,
 )
 from raylog.storage import standby_objects as objects
 from raylog.storage.keys import ENDED_TRANSACTIONS_PREFIX, PROMOTION_REPORT_KEY, number_of, numbered
@@ -35,6 +38,8 @@ STATE = ReplicatedState(
     positions_ms=1_790_000_001_000,
     final_ends={ORDERS: 111},
 )
+WORKERS = GroupOffset("workers", "orders", ORDERS, 110, "", (Unfinished(90, 94, 2, 0), Unfinished(99, 99, 5, -2)))
+WITH_SHARE_GROUP = replace(STATE, positions=replace(STATE.positions, offsets=(*STATE.positions.offsets, WORKERS)))
 ENDED = [EndedTransaction(ORDERS, 100, 4711, True)]
 REPORT = PromotionReport(
     is_forced=True,
@@ -53,12 +58,12 @@ REPORT = PromotionReport(
 
 
 def _newer_version(meta):
-    return meta.replace(b'{"version":1,', b'{"version":9,', 1)
+    return re.sub(rb'^{"version":\d,', b'{"version":9,', meta)
 
 
-def _golden(name, key, value, encode, decode):
+def _golden(name, key, value, encode, decode, version=1):
     return Golden(
-        file=f"{name}-v1.bin",
+        file=f"{name}-v{version}.bin",
         section="Follower",
         read=partial(decode, key=key),
         value=value,
@@ -74,6 +79,14 @@ FOLLOWERS = [
         STATE,
         objects.encode_replicated_state,
         objects.decode_replicated_state,
+    ),
+    _golden(
+        "state-of-follower",
+        objects.replicated_state_key(2, 5),
+        WITH_SHARE_GROUP,
+        objects.encode_replicated_state,
+        objects.decode_replicated_state,
+        version=2,
     ),
     _golden(
         "transactions-ended-by-follower",

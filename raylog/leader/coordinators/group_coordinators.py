@@ -1,14 +1,19 @@
 """The group coordinators of a leader, one for each ``__consumer_offsets`` partition that it leads."""
 
-from collections.abc import Callable
+import asyncio
+from collections import defaultdict
+from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import Final
+from functools import partial
+from typing import Any, Final
 from uuid import UUID
 
 from kio.schema.errors import ErrorCode
 
 from raylog.coordination.coordinator import ClusterChanged, DropTopics, ExpireOffsets, GroupCoordinator
 from raylog.coordination.effects import CopyDeadRecords, CreateTopics, DeadRecordsCopied, Effect, TopicsCreated
+from raylog.coordination.inheritance import InheritOffsets
+from raylog.coordination.internal import LEADER, ClientRequest
 from raylog.coordination.known_cluster import KnownCluster
 from raylog.coordination.offsets import GroupOffsets, KnownTopic
 from raylog.coordination.settings import GroupSettings
@@ -17,11 +22,13 @@ from raylog.leader.coordinators.dead_letters import DeadLetters
 from raylog.leader.coordinators.runtime import RETRY_S, CoordinatorContext, CoordinatorRuntime
 from raylog.leader.coordinators.topic_coordinators import TopicCoordinators
 from raylog.leader.partitions.hosted import HostedPartition
-from raylog.model.errors import RetryError
-from raylog.model.ids import TopicPartition
+from raylog.model.errors import RetryError, StaleRouteError
+from raylog.model.ids import LeaderId, TopicId, TopicPartition
+from raylog.model.replicated import GroupOffset, RestoredOffsets
 from raylog.model.route_changes import RouteChanges
 from raylog.model.routing import GroupsTopic, RoutingTable
 from raylog.model.runtime.logs import fields
+from raylog.model.runtime.tasks import gather
 
 _DELETION_CHECK_S: Final = 60.0
 """The interval between checks for deleted topics while the routing table is unchanged. A gateway that has not yet
@@ -180,6 +187,33 @@ class GroupCoordinators(TopicCoordinators[GroupSettings, GroupCoordinator]):
             found += core.offsets.items()
             found += ((group.group_id, group) for group in core.share_groups())
         return found
+
+    def inherit(self, number: int, offsets: Iterable[GroupOffset]) -> list[asyncio.Future[Any]]:
+        """Give the groups of coordinator ``number`` these positions, where they have none. Return a future for each
+        group's error code. Raises the errors of ``ask_at``."""
+        by_group = defaultdict(list)
+        for one in offsets:
+            by_group[one.group_id].append(one)
+        return [
+            self.ask_at(number, partial(ClientRequest, client=LEADER, name=name, request=InheritOffsets(tuple(own))))
+            for name, own in by_group.items()
+        ]
+
+    async def store_restored_offsets(self, leader_id: LeaderId) -> None:
+        """Store the groups' positions in each topic that the controller is about to restore, until cancelled."""
+        stored: list[tuple[TopicId, int]] = []
+        while True:
+            try:
+                offered = await self._context.controller.watch_restored_offsets(leader_id, stored)
+                await gather(*map(self._store_restored, offered))
+                stored = [(each.topic_id, each.coordinator) for each in offered]
+            except RetryError, StaleRouteError:
+                await self._context.clock.sleep(RETRY_S)
+
+    async def _store_restored(self, restored: RestoredOffsets) -> None:
+        codes = await gather(*self.inherit(restored.coordinator, restored.offsets))
+        if any(code is not ErrorCode.none for code in codes):
+            raise RetryError("The coordinator is still loading.")
 
     def new_uuid(self) -> str:
         """Return a random UUID for use in a member id."""

@@ -40,7 +40,7 @@ from raylog.model.runtime.logs import fields
 from raylog.model.runtime.tasks import gather
 from raylog.partition.flushed_state import PartitionSnapshot
 from raylog.storage.handover import NUMBER_BITS, Handover, write_handover
-from raylog.storage.slot_events import HandOver, Release, SlotEvent, WalPosition
+from raylog.storage.slot_events import HandOver, Release, SlotEvent, WalPosition, closing_events
 
 
 class _Written(NamedTuple):
@@ -121,6 +121,10 @@ class Handovers:
         could not be freed.
         """
         await self._flusher.write(self._wal_position())
+
+    async def write_closing_slot(self) -> None:
+        """Flush all records, and then record that the WAL has no more. No partition may be served any longer."""
+        await gather(*map(self._flusher.write, closing_events(self._wal_position())))
 
     def unconfirmed(self, partitions: Collection[TopicPartition]) -> list[Released]:
         """Return a release report for each of ``partitions`` that this leader has handed over, unless the controller

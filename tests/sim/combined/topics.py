@@ -9,6 +9,7 @@ from dataclasses import replace
 
 from raylog.model.admin import TopicSelector
 from raylog.model.errors import InvalidError, RetryError
+from raylog.model.replicated import Restored
 from raylog.storage.keys import NEEDED_BY_BRANCHES_PREFIX
 from tests.sim.combined import branches
 from tests.sim.combined.environment import Violation
@@ -56,16 +57,14 @@ async def delete_and_restore(estate: Estate, site: Site, *, is_moving: bool = Fa
         await asyncio.wait((detaching,), timeout=env.rng.choice((0.0, None)))
     else:
         await asyncio.sleep(env.rng.uniform(0.0, 0.6 * env.features.grace_s))
-    if (
-        await _restore(site, topic.name, 0, topic.name, lambda: env.now_s < deleted_s + env.features.grace_s - 1)
-        is not None
-    ):
+    restored = await _restore(site, topic.name, 0, topic.name, lambda: env.now_s < deleted_s + env.features.grace_s - 1)
+    if restored is not None:
         fork = Fork(
             acknowledged_before_s=math.inf,
             sent_before_s=math.inf,
             is_atomic=False,
             aborts_unmarked=True,
-            has_offsets=False,
+            has_offsets=restored.groups is not None,
         )
         await _adopt(site, topic.forked(fork))
     if detaching is not None:
@@ -83,8 +82,9 @@ async def restore_past(estate: Estate, site: Site) -> None:
     moment = await choose_moment(estate, site)
     topic = env.rng.choice(list(moment.topics.values()))
     name = f"{topic.name}.{env.clock.wall_ms() % 1_000_000}"
-    if (unsure := await _restore(site, topic.name, moment.at_ms, name, lambda: is_kept(site, moment))) is not None:
-        await _adopt(site, topic.forked(replace(fork_at(site, moment, unsure), has_offsets=False), name))
+    if (restored := await _restore(site, topic.name, moment.at_ms, name, lambda: is_kept(site, moment))) is not None:
+        fork = replace(fork_at(site, moment, restored.unsure), has_offsets=restored.groups is not None)
+        await _adopt(site, topic.forked(fork, name))
 
 
 async def _delete(site: Site, topic: Topic, *, is_moving: bool = False) -> float:
@@ -105,8 +105,8 @@ async def _delete(site: Site, topic: Topic, *, is_moving: bool = False) -> float
 
 async def _restore(
     site: Site, name: str, at_ms: int, new_name: str, is_promised: Callable[[], bool]
-) -> frozenset[int] | None:
-    """Restore a topic. Return the leaders whose unflushed records may be missing, or None after a permitted failure."""
+) -> Restored | None:
+    """Restore a topic. Return the outcome, or None after a permitted failure."""
     env = site.env
     must_succeed = is_promised() and site.faults_until_s < env.now_s
     try:

@@ -194,6 +194,9 @@ class FakeController:
         offsets, self.table_offsets = self.table_offsets, {}
         return offsets
 
+    async def watch_restored_offsets(self, leader_id, stored):
+        await asyncio.Event().wait()
+
     async def pending_takeovers(self, leader_id):
         return []
 

@@ -2,13 +2,12 @@
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Awaitable, Iterable, Mapping
 from dataclasses import replace
+from typing import Any
 
 from kio.schema.errors import ErrorCode
 
-from raylog.coordination.classic.group import ClassicGroup
-from raylog.coordination.consumer.group import ConsumerGroup
 from raylog.coordination.coordinator import GroupCoordinator
 from raylog.coordination.internal import group_partition
 from raylog.coordination.messages import OffsetToCommit
@@ -45,9 +44,9 @@ class PrimaryOffsets:
     async def take(
         self, due: Coordinators, offsets: Iterable[GroupOffset], ends: Ends, *, are_ends_final: bool = False
     ) -> None:
-        """Import the primary's committed group offsets into the coordinators in ``due``, while a standby is promoted.
+        """Import the primary's group positions into the coordinators in ``due``, while a standby is promoted.
 
-        An offset is imported only if the group has none for that partition here. It is capped at the partition's end
+        A position is imported only if the group has none for that partition here. It is capped at the partition's end
         offset in ``ends``.
 
         ``are_ends_final`` means that no more records will be copied, so offsets already stored are capped too. They can
@@ -57,36 +56,23 @@ class PrimaryOffsets:
         """
         cores = {partition.partition: core for partition, core in due.items()}
         count = self._topics.partition_count(GroupsTopic)
-        by_group = _by_group(offsets, ends)
-        responses = []
-        for group_id in dict.fromkeys([*by_group, *(name for core in cores.values() for name in core.offsets)]):
-            here = LocalGroup(self._own, number := group_partition(group_id, count), group_id)
-            if number not in cores:
-                continue
-            known, changed = here.offsets, []
-            if isinstance(cores[number].groups.get(group_id), ClassicGroup | ConsumerGroup | None):
-                changed += [one for one in by_group.get(group_id, ()) if (one.topic, one.partition) not in known]
-            if are_ends_final:
-                changed += [lower for one in known.values() if (lower := within_copy(one, ends)) != one]
-            if changed:
-                responses.append(here.settle(None, changed))
+        by_coordinator = defaultdict(list)
+        for one in offsets:
+            if one.partition in ends:
+                by_coordinator[group_partition(one.group_id, count)].append(one.within(ends[one.partition]))
+        responses: list[Awaitable[Any]] = []
+        for number, core in cores.items():
+            for group_id in list(core.offsets) if are_ends_final else ():
+                here = LocalGroup(self._own, number, group_id)
+                if lowered := [lower for one in here.offsets.values() if (lower := within_copy(one, ends)) != one]:
+                    responses.append(here.settle(None, lowered))
+            responses += self._own.inherit(number, by_coordinator[number])
         codes = await asyncio.gather(*responses, return_exceptions=True)
         for code in codes:
             discard_error(code)
         if any(code is not ErrorCode.none for code in codes) or any(self._own.core(n) is not cores[n] for n in cores):
             raise RetryError("A coordinator has not yet stored the primary's group offsets.")
         self.settled.update(due)
-
-
-def _by_group(offsets: Iterable[GroupOffset], ends: Ends) -> dict[str, list[OffsetToCommit]]:
-    """Return the primary's committed offsets by group id, each capped at its partition's end offset in ``ends``.
-    Partitions that are not in ``ends`` are omitted."""
-    found = defaultdict(list)
-    for group_id, topic, (topic_id, number), offset, metadata in offsets:
-        if TopicPartition(topic_id, number) in ends:
-            one = OffsetToCommit(topic=topic, topic_id=topic_id, partition=number, offset=offset, metadata=metadata)
-            found[group_id].append(within_copy(one, ends))
-    return found
 
 
 def within_copy(one: OffsetToCommit, ends: Ends) -> OffsetToCommit:
