@@ -6,6 +6,8 @@ are not interrupted half-way. A second signal aborts the command immediately.
 
 import signal
 import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 from raylog.model.errors import RaylogError
 
@@ -36,6 +38,17 @@ class Interrupts:
         """
         signal.signal(signal.SIGINT, self._handle_signal)
         signal.signal(signal.SIGTERM, self._handle_signal)
+
+    @contextmanager
+    def installed(self) -> Iterator[None]:
+        """Handle the signals during a ``with`` block, and then restore the previous handlers."""
+        previous = {number: signal.getsignal(number) for number in (signal.SIGINT, signal.SIGTERM)}
+        self.install()
+        try:
+            yield
+        finally:
+            for number, handler in previous.items():
+                signal.signal(number, signal.SIG_DFL if handler is None else handler)
 
     def check(self) -> None:
         """Raise InterruptedStartError if SIGINT or SIGTERM has been received. Also reinstall the handlers for these

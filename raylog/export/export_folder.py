@@ -16,10 +16,11 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Final
 
-from raylog.export.formats import metadata_records
+from raylog.export.formats import metadata_records, share_state
 from raylog.export.formats.text_files import CLEAN_SHUTDOWN, META_PROPERTIES, PARTITION_METADATA
 from raylog.export.kafka_log import write_text
 from raylog.model.errors import InvalidError
+from raylog.model.routing import GroupsTopic
 
 STATE_NAME: Final = "raylog-export.json"
 _LOCK_NAME: Final = ".lock"
@@ -97,6 +98,9 @@ class ExportFolder:
             (self.path / name).unlink(missing_ok=True)
         for removed in list(self.path.glob(f"*{_REMOVED}")):
             shutil.rmtree(removed)
+        for topic in (GroupsTopic, share_state.TOPIC):  # completing an export adds records that the cluster lacks
+            for metadata in list(self.path.glob(f"{topic}-*/{PARTITION_METADATA}")):
+                self.remove_log(metadata.parent.name)
 
     def close(self) -> None:
         if self._lock >= 0:

@@ -1,8 +1,7 @@
 """Runs one export, from the first read of the bucket until a Kafka broker can start on the exported log directory.
 
-An export that follows a live cluster completes once the operator has stopped the producers. The export detects this
-when no exported topic has grown for a quiet period, and no transaction is open. Idle consumers may keep committing
-offsets, so the export waits only a limited time for their last commits.
+An export is complete only if it has every record that was acknowledged when it began to finish. It checks that against
+the cluster's end offsets or, without the cluster, by having the leaders flush.
 """
 
 import asyncio
@@ -13,77 +12,40 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from raylog.coordination.transactions.records import decode_key, decode_value
-from raylog.coordination.transactions.state import Transaction
+from raylog.bucket.present import flush_leaders
 from raylog.export.broker_files import finish_folder, finish_logs
 from raylog.export.copier import Copier, Ends
 from raylog.export.exporter import Exporter
-from raylog.export.kafka_log import segment_offsets
-from raylog.export.log_segment import LOG, segment_file
+from raylog.export.group_state import transaction_states
 from raylog.export.settings import LeftOut
 from raylog.leader_log.run_reader import read_pieces
 from raylog.model.errors import InvalidError, RetryError
-from raylog.model.routing import COORDINATED_TOPICS, TransactionsTopic
+from raylog.model.ids import LeaderId
+from raylog.model.routing import COORDINATED_TOPICS
 from raylog.model.runtime.clock import Clock
 from raylog.partition.compaction import Piece
-from raylog.protocol.batches.batch import headers
-from raylog.protocol.batches.records import decode_records
 
-COMMITS_S_MAX: Final = 30.0
-"""The maximum extra wait while consumers keep committing offsets. A file WAL is flushed to the bucket after 10 s."""
+_FLUSH_S_MAX: Final = 60.0
+"""How long an export waits for acknowledged records to reach the bucket, while none do."""
 _POLL_INTERVAL_S: Final = 1.0
 _SAMPLE_BYTES: Final = 32 << 20
+_REMEDY: Final = (
+    "Start the cluster if it is down, and export without --store. If its WALs are lost, add --at-once to export only "
+    "the flushed records."
+)
 
 Say = Callable[[str], None]
 AskEnds = Callable[[list[tuple[str, int]]], Ends]
 """A blocking function that fetches the given partitions' end offsets from the cluster. Raises RetryError."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ExportLag:
-    records_behind: int
-    """The number of records in the exported topics that have not been copied yet."""
-    commits_behind: int
-    """The number of records in the coordinators' internal topics that have not been copied yet."""
-    quiet_s: float
-    """Seconds since an exported topic last grew."""
-
-    def is_complete(self, quiet_s: float) -> bool:
-        """Return whether producers have been idle for ``quiet_s`` and the export has caught up.
-
-        Uncopied offset commits delay completion by at most ``COMMITS_S_MAX``.
-        """
-        if self.records_behind or self.quiet_s < quiet_s:
-            return False
-        return not self.commits_behind or self.quiet_s >= quiet_s + COMMITS_S_MAX
+class _NoEndsError(RetryError):
+    """The cluster did not report its end offsets."""
 
 
-class CutOver:
-    def __init__(self) -> None:
-        self._written: dict[str, int] = {}
-        self._grew_at_s: float | None = None
-
-    def measure_lag(self, ends: Ends, copied: Ends, *, now_s: float) -> ExportLag:
-        """Return how far the export lags behind the cluster, and for how long producers have been idle.
-
-        Each call remembers the end offsets. The idle time counts from the last call that saw a user topic's end offsets
-        change.
-
-        ``ends`` holds the cluster's end offsets, and must be sampled before ``copied``, the export's end offsets.
-        """
-        written = {name: end for name, end in ends.items() if name.rpartition("-")[0] not in COORDINATED_TOPICS}
-        if self._grew_at_s is None or written != self._written:
-            self._written, self._grew_at_s = written, now_s
-        records_behind = _behind(written, copied)
-        return ExportLag(
-            records_behind=records_behind,
-            commits_behind=_behind(ends, copied) - records_behind,
-            quiet_s=now_s - self._grew_at_s,
-        )
-
-
-def _behind(ends: Ends, copied: Ends) -> int:
-    return sum(max(0, end - copied.get(name, 0)) for name, end in ends.items())
+def _written(ends: Ends) -> Ends:
+    """Return the end offsets that producers advance. Idle consumers may keep committing."""
+    return {name: end for name, end in ends.items() if name.rpartition("-")[0] not in COORDINATED_TOPICS}
 
 
 def open_transactions(exporter: Exporter) -> list[str]:
@@ -92,38 +54,17 @@ def open_transactions(exporter: Exporter) -> list[str]:
 
     Raises CorruptError if the exported ``__transaction_state`` log is damaged.
     """
-    folder, logs = exporter.folder, exporter.logs
-    waiting = {name for name, log in logs.items() if log.has_open_transactions}
+    waiting = {name for name, log in exporter.logs.items() if log.has_open_transactions}
     if not waiting:
         return []
-    found: dict[str, set[str]] = {}
-    for name, log in logs.items():
-        if log.topic == TransactionsTopic:
-            for transactional_id, state in _open_in(folder.log(name), log.log_start_offset).items():
-                found[transactional_id] = waiting & {f"{place.topic}-{place.partition}" for place in state.partitions}
+    found = {
+        transactional_id: waiting & {f"{place.topic}-{place.partition}" for place in state.partitions}
+        for coordinator in transaction_states(exporter)
+        for transactional_id, state in coordinator.by_id.items()
+        if state.status.is_open
+    }
     named = {transactional_id: partitions for transactional_id, partitions in found.items() if partitions}
     return sorted([*named, *waiting.difference(*named.values())])
-
-
-def _open_in(folder: Path, log_start_offset: int) -> dict[str, Transaction]:
-    """Return the open transactions in one ``__transaction_state`` partition, by transactional id.
-
-    This reads the whole log, which the coordinator keeps short.
-    """
-    found: dict[str, Transaction] = {}
-    for base_offset in segment_offsets(folder):
-        data = segment_file(folder, base_offset, LOG).read_bytes()
-        for header in headers(data):
-            if header.control or header.last_offset < log_start_offset:
-                continue
-            for record in decode_records(data, header):
-                name = decode_key(record.key or b"")
-                if name is None:
-                    continue
-                found.pop(name, None)
-                if record.value is not None and (state := decode_value(record.value)).status.is_open:
-                    found[name] = state
-    return found
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -131,6 +72,7 @@ class Finished:
     as_of_ms: int
     left_out: list[LeftOut]
     """The settings that were not exported."""
+    notes: list[str]
     open_transactions: list[str]
     """The transactional ids of the open transactions that Kafka must complete."""
 
@@ -159,44 +101,117 @@ class ExportRun:
             await self._clock.sleep(_POLL_INTERVAL_S)
             await self._exporter.refresh()
 
-    async def follow(self, ask_ends: AskEnds, quiet_s: float) -> None:
-        """Keep exporting a running cluster's new records. Return once producers have been idle for ``quiet_s``, all
-        their records are copied, and no transaction is open.
+    async def complete(self, ask_ends: AskEnds | None) -> None:
+        """Copy every record that has been acknowledged so far, including those that are still only in a WAL.
 
-        ``ask_ends`` fetches partitions' end offsets from the cluster. Raises CorruptError if the data to export is
-        damaged.
+        ``ask_ends`` is None if the cluster is not to be contacted. Raises InvalidError or RetryError if records may be
+        missing, and CorruptError if data is damaged.
         """
-        cut_over = CutOver()
+        if ask_ends is not None:
+            with suppress(_NoEndsError):  # the user may not be allowed to describe every topic
+                return await self._copy_until(await self._ends(ask_ends))
+        self._report_status("checking that the leaders have flushed")
+        try:
+            silent = await self._flush()
+        except (InvalidError, RetryError) as error:
+            raise InvalidError(f"Cannot ask the leaders to flush: {error} {_REMEDY}") from error
+        if silent:
+            raise InvalidError(
+                f"These leaders neither responded nor recorded a clean stop, so their WALs may have records that the "
+                f"bucket lacks: {', '.join(map(str, sorted(silent)))}. {_REMEDY}"
+            )
+        await self._exporter.refresh()
+        await self.catch_up()
+
+    async def follow(self, ask_ends: AskEnds, *, quiet_s: float | None, is_ended: Callable[[], bool]) -> None:
+        """Keep exporting a running cluster's new records, until ``is_ended`` returns True or producers have been idle
+        for ``quiet_s``. Then return as soon as all records are copied, no more arrive, and no transaction is open.
+
+        Raises CorruptError if the data to export is damaged.
+        """
+        written, grew_at_s = None, 0.0
         while True:
             try:
-                lag = await self._poll_lag(ask_ends, cut_over, copies=True)
-                if lag.records_behind:
-                    self._report_status("following: the newest records are not in the bucket yet")
-                elif lag.quiet_s < quiet_s:
-                    self._report_status(
-                        "following: the export has caught up with the cluster. Stop the producers when you are ready."
-                    )
-                    if lag.quiet_s > quiet_s / 2:
-                        # Finish the logs early, because clients may already be waiting for the cutover.
-                        await asyncio.to_thread(finish_logs, self._exporter, now_ms=self._clock.wall_ms())
-                elif not lag.is_complete(quiet_s):
-                    self._report_status("waiting for the consumers' last offset commits")
-                elif pending := open_transactions(self._exporter):
-                    self._report_status(
-                        f"waiting for open transactions ({', '.join(pending[:5])}): let them time out, or run 'raylog "
-                        "transactions abort'"
-                    )
-                elif not (await self._poll_lag(ask_ends, cut_over)).records_behind:
-                    if lag.commits_behind:
-                        self._report_status(
-                            "Consumers are still committing offsets. The export does not include their latest commits."
-                        )
+                ends = await self._ends(ask_ends)
+                if _written(ends) != written:
+                    written, grew_at_s = _written(ends), self._clock.monotonic()
+                await self.catch_up()
+                idle_s = self._clock.monotonic() - grew_at_s
+                if not is_ended() and (quiet_s is None or idle_s < quiet_s):
+                    await self._idle(is_behind=self._behind(_written(ends)) > 0, idle_s=idle_s, quiet_s=quiet_s)
+                elif await self._try_to_end(ask_ends, ends):
                     return
             except RetryError as error:
                 self._report_status(f"waiting: {error}")
-                with suppress(RetryError):
-                    await self._exporter.refresh()  # a requested topic may have been deleted
             await self._clock.sleep(_POLL_INTERVAL_S)
+
+    async def _idle(self, *, is_behind: bool, idle_s: float, quiet_s: float | None) -> None:
+        if is_behind:
+            return self._report_status("following: the newest records are not in the bucket yet")
+        then = ", and then press Ctrl-C to finish" if quiet_s is None else " when you are ready"
+        self._report_status(f"following: the export has caught up with the cluster. Stop the clients{then}.")
+        if idle_s > _POLL_INTERVAL_S:  # clients may already be waiting for the cutover
+            await asyncio.to_thread(finish_logs, self._exporter, now_ms=self._clock.wall_ms())
+
+    async def _try_to_end(self, ask_ends: AskEnds, ends: Ends) -> bool:
+        await self._copy_until(ends)
+        if pending := open_transactions(self._exporter):
+            self._report_status(
+                f"waiting for open transactions ({', '.join(pending[:5])}): let them time out, or run 'raylog "
+                "transactions abort'"
+            )
+            return False
+        if self._behind(_written(await self._ends(ask_ends))):
+            self._report_status("waiting for the producers, which are still writing: stop them")
+            return False
+        await self.catch_up()
+        return True
+
+    async def _ends(self, ask_ends: AskEnds) -> Ends:
+        """Return the cluster's end offsets for the exported topics, after refreshing those. Raises RetryError."""
+        await self._exporter.refresh()
+        wanted = [(topic.name, number) for topic in self._exporter.topics for number in range(len(topic.partitions))]
+        try:
+            return await asyncio.to_thread(ask_ends, wanted)
+        except RetryError as error:
+            raise _NoEndsError(str(error)) from error
+
+    async def _copy_until(self, ends: Ends) -> None:
+        """Copy up to the cluster's end offsets ``ends``. Raises RetryError if the records do not reach the bucket."""
+        await self._refresh()
+        if self._behind(ends):
+            self._report_status("waiting until the leaders have flushed")
+            with suppress(InvalidError, RetryError):  # without write access, wait for the leaders' regular flushes
+                await self._flush()
+            await self._refresh()
+        least, until_s = None, 0.0
+        while behind := self._behind(ends):
+            if least is None or behind < least:
+                least, until_s = behind, self._clock.monotonic() + _FLUSH_S_MAX
+            elif self._clock.monotonic() > until_s:
+                raise RetryError(
+                    f"The bucket still lacks {behind:,} acknowledged records: check the cluster with 'raylog doctor', "
+                    "or stop it, and then export again."
+                )
+            await self._clock.sleep(_POLL_INTERVAL_S)
+            await self._refresh()
+        await self.catch_up()
+
+    async def _refresh(self) -> None:
+        """Read the bucket until no partition is hidden by a move."""
+        await self._exporter.refresh()
+        while not self._exporter.is_whole:
+            await self._clock.sleep(_POLL_INTERVAL_S)
+            await self._exporter.refresh()
+
+    async def _flush(self) -> frozenset[LeaderId]:
+        leaders = {leader_id for topic in self._exporter.topics for leader_id in topic.leaders}
+        return await flush_leaders(self._exporter.source, leaders, self._clock)
+
+    def _behind(self, ends: Ends) -> int:
+        """Return how many of the records below ``ends`` the bucket lacked at the last refresh."""
+        logs = self._exporter.logs
+        return sum(max(0, end - logs[name].end_offset) for name, end in ends.items() if name in logs)
 
     def finish(self, static: Mapping[str, str]) -> Finished:
         """Write the remaining files that a Kafka broker needs, and return a summary of the export.
@@ -204,19 +219,9 @@ class ExportRun:
         ``static`` holds the broker settings from Raylog's configuration file.
         """
         now_ms = self._clock.wall_ms()
-        left_out = finish_folder(self._exporter, static, now_ms=now_ms)
-        return Finished(as_of_ms=now_ms, left_out=left_out, open_transactions=open_transactions(self._exporter))
-
-    async def _poll_lag(self, ask_ends: AskEnds, cut_over: CutOver, *, copies: bool = False) -> ExportLag:
-        """Fetch the running cluster's end offsets, and return how far the export lags behind them. If ``copies`` is
-        true, export the bucket's new records before comparing."""
-        logs = self._exporter.logs
-        ends = await asyncio.to_thread(ask_ends, [(log.topic, log.number) for log in logs.values()])
-        if copies:
-            await self._exporter.refresh()
-            await self.catch_up()
-        copied = {name: max(log.next_offset, log.end_offset) for name, log in self._exporter.logs.items()}
-        return cut_over.measure_lag(ends, copied, now_s=self._clock.monotonic())
+        pending = open_transactions(self._exporter)
+        left_out, notes = finish_folder(self._exporter, static, now_ms=now_ms)
+        return Finished(as_of_ms=now_ms, left_out=left_out, notes=notes, open_transactions=pending)
 
     def _report_status(self, text: str) -> None:
         """Report a status message, unless it repeats the previous one."""

@@ -179,8 +179,10 @@ def topic_of(folder: Path) -> TopicId | None:
     return TopicId(topic_id_of(path.read_text())) if path.exists() else None
 
 
-def write_text(path: Path, text: str) -> None:
-    """Write a small text file atomically."""
+def write_text(path: Path, text: str, *, is_secret: bool = False) -> None:
+    """Write a small text file atomically. Only its owner can read a secret one."""
     part = path.with_name(f"{path.name}.tmp")
+    part.unlink(missing_ok=True)
+    part.touch(0o600 if is_secret else 0o666)
     part.write_text(text)
     part.replace(path)

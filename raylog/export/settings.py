@@ -26,6 +26,8 @@ _REPLICAS: Final = (
     "offsets.topic.replication.factor",
     "transaction.state.log.replication.factor",
     "transaction.state.log.min.isr",
+    "share.coordinator.state.topic.replication.factor",
+    "share.coordinator.state.topic.min.isr",
 )
 _NEWER: Final = (
     "is unknown to Kafka 4.1, which would then reject later config changes: set it again if your Kafka is newer"

@@ -222,6 +222,8 @@ class MoveOut(Move):
         for client in self.clients:
             client.stop()
         stopped_at = self._journal.now()
+        assert self._export is not None
+        self._export.terminate()  # which makes it finish
         self.wait_until(self._has_ended)
         self._journal.write("exported", after=round(self._journal.now() - stopped_at, 3))
         kafka = ExportedKafka(

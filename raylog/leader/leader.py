@@ -39,6 +39,7 @@ from raylog.storage.wals.wal import Wal
 
 FLUSH_ON_CLOSE_S_MAX = 20.0
 """How long a closing leader waits for its final flush. Records that remain unflushed stay in a file or zones WAL."""
+_CLOSING_SLOT_S_MAX = 5.0
 _SWEEP_ON_CLOSE_S_MAX = 2.0
 
 
@@ -229,6 +230,9 @@ class Leader:
         try:
             async with asyncio.timeout(FLUSH_ON_CLOSE_S_MAX):
                 await parts.flush.flusher.flush()
+            if self._wal.can_read_back:
+                async with asyncio.timeout(_CLOSING_SLOT_S_MAX):
+                    await parts.leadership.handovers.write_closing_slot()
             if self._is_registered:
                 async with asyncio.timeout(_SWEEP_ON_CLOSE_S_MAX):
                     await parts.wal_sweeper.finish()

@@ -2,9 +2,11 @@
 on."""
 
 import json
-from collections.abc import Iterator
-from contextlib import contextmanager
+import uuid
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -23,13 +25,16 @@ from raylog.client.cluster import Cluster
 from raylog.client.connection import ask
 from raylog.lab.command import raylog as run_raylog
 from raylog.lab.servers.kafka_server import ExportedKafka, download
-from raylog.model.ids import LeaderId
+from raylog.model.ids import LeaderId, uuid_text
 from raylog.model.limits import Limits
 from raylog.model.limits.leader import CompactionLimits
+from raylog.model.security import ListenerSecurity
 from tests.harness.cluster import PATIENCE_S, InProcessCluster, running
 from tests.harness.load import until
 from tests.harness.log_reader import whole_log
+from tests.harness.share_member import ShareMember
 from tests.harness.transactions import transactional, wait_for_markers
+from tests.wire.test_groups_in_copies import WAITING, committed, received, work
 
 LIMITS = Limits(compaction=CompactionLimits(interval_s=3600.0, cleaning_bytes=1))
 """Logs are cleaned when the test says so."""
@@ -198,12 +203,13 @@ def own_settings(bootstrap: str, topic: str) -> dict[str, str]:
 
 
 @contextmanager
-def apache_kafka(folder: Path) -> Iterator[str]:
+def apache_kafka(folder: Path, is_serving: Callable[[str], bool], **client_settings: str) -> Iterator[str]:
     """The broker of an exported folder, which is killed in the end."""
     broker = ExportedKafka(
         logs=folder,
         libraries=download(),
         heap="512m",
+        client_settings=client_settings,
         is_short_lived=True,
         settings={"log.cleaner.enable": "false"},  # all records are compared
     )
@@ -251,7 +257,7 @@ def test_apache_kafka_has_what_the_cluster_had_and_goes_on(raylog: InProcessClus
     }
     before = seen(raylog.bootstrap)
     assert before["bounds"]["shortened", 0][0] == DELETED
-    with apache_kafka(folder) as bootstrap:
+    with apache_kafka(folder, is_serving) as bootstrap:
         assert seen(bootstrap) == before
         assert own_settings(bootstrap, "plain") == {"retention.ms": "-1"}
         assert own_settings(bootstrap, "shortened") == CONFIGS["shortened"]
@@ -266,5 +272,56 @@ def test_apache_kafka_has_what_the_cluster_had_and_goes_on(raylog: InProcessClus
     assert len(after["read_committed"]["payments"]) == len(before["read_committed"]["payments"]) + 8 * 20
     # It was killed. Without this file it reads all logs from their beginning, as a new replica does.
     (folder / "recovery-point-offset-checkpoint").unlink()
-    with apache_kafka(folder) as bootstrap:
+    with apache_kafka(folder, is_serving) as bootstrap:
         assert seen(bootstrap) == after
+
+
+def login(user: str) -> dict[str, str]:
+    protocol = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "SCRAM-SHA-512"}
+    return protocol | {"sasl.username": user, "sasl.password": f"{user}-secret"}
+
+
+def end_offset(bootstrap: str, topic: str, settings: dict[str, str]) -> int | None:
+    """Return the end of the topic's first partition, or None if this client cannot get it."""
+    names = {"bootstrap.servers": bootstrap, "group.id": "unused", "log_level": 0}
+    with Consumer(names | settings) as consumer, suppress(KafkaException):
+        return int(consumer.get_watermark_offsets(TopicPartition(topic, 0), 3)[1])
+    return None
+
+
+def test_apache_kafka_admits_only_the_clients_of_a_secured_cluster(tmp_path: Path) -> None:
+    options: dict[str, Any] = {"security": ListenerSecurity(sasl=True), "broker_configs": {"super.users": "User:admin"}}
+    with running(tmp_path / "raylog", leaders_per_class=1, default_wal="object", **options) as cluster:
+        for user in ("admin", "anna", "eve"):
+            cluster.add_user(user, f"{user}-secret")
+        cluster.create_topic("plain", 3, {"retention.ms": "-1"})
+        write_plain(cluster.bootstrap, "plain", range(60), **login("admin"))
+        admin = [f"-X{name}={value}" for name, value in login("admin").items()]
+        allow = ["acls", "allow", "anna", "--consume", "plain", "--group", "readers"]
+        assert run([*allow, "-b", cluster.bootstrap, *admin]) == 0
+        export(cluster, tmp_path / "kafka", *admin)
+    assert (tmp_path / "kafka" / "server.properties").stat().st_mode & 0o077 == 0
+    root = login("admin")
+    with apache_kafka(tmp_path / "kafka", lambda at: end_offset(at, "plain", root) == 20, **root) as bootstrap:
+        read_half(bootstrap, "readers", "plain", **login("anna"))
+        assert end_offset(bootstrap, "plain", login("eve")) is None
+        assert end_offset(bootstrap, "plain", {}) is None
+        producer = transactional(bootstrap, "payer", **login("admin"))  # its marker needs the broker's own listener
+        producer.begin_transaction()
+        producer.produce("plain", b"paid", partition=0)
+        producer.commit_transaction(PATIENCE_S)
+        until(lambda: end_offset(bootstrap, "plain", login("admin")) == 22, "the marker is written")
+
+
+def test_a_share_group_continues_in_apache_kafka(tmp_path: Path) -> None:
+    with running(tmp_path / "raylog", leaders_per_class=1, default_wal="object") as cluster:
+        work(cluster)
+        for _ in range(2):  # the second export replaces what the first has added
+            export(cluster, tmp_path / "kafka")
+    with apache_kafka(tmp_path / "kafka", lambda at: end_offset(at, "jobs", {}) == 10) as bootstrap:
+        assert committed(SimpleNamespace(bootstrap=bootstrap)) == (5, "note")
+        member = ShareMember(bootstrap, "workers", "jobs", version=1)
+        member.member_id = uuid_text(uuid.uuid4())
+        with closing(member.join().connection):
+            until(lambda: member.partitions or not member.beat(), "the member has its partition")
+            assert {offset: times for _, offset, times, _ in received(member, len(WAITING))} == WAITING

@@ -1,16 +1,22 @@
-"""An export follows a cluster until its producers have stopped, and then has everything that they wrote."""
+"""An export that succeeds has everything that the cluster had acknowledged, and admits only the same clients."""
 
 import asyncio
 import json
+import os
+import signal
 from collections.abc import Iterable
+from contextlib import nullcontext
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from confluent_kafka import Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, OffsetSpec
 
+from raylog.actors import batch_tasks
 from raylog.bucket.source import Source
+from raylog.cli.copies import export as export_command
 from raylog.cli.main import run
 from raylog.export.copier import StoreCopier
 from raylog.export.export_folder import ExportFolder
@@ -19,10 +25,13 @@ from raylog.export.exporter import Exporter
 from raylog.model.ids import LeaderId
 from raylog.model.limits import Limits
 from raylog.model.runtime.clock import SystemClock, system_random
+from raylog.storage import common_moment
 from raylog.storage.stores.store_url import open_store
 from tests.harness.cluster import PATIENCE_S, InProcessCluster
+from tests.harness.standby import fill
 from tests.harness.transactions import transactional, wait_for_markers
 from tests.unit.export.samples import offsets
+from tests.wire.test_restore import seldom_flushed
 
 pytestmark = pytest.mark.long
 
@@ -113,7 +122,7 @@ def test_a_followed_cluster_is_exported_to_its_last_record(shared_cluster, new_t
         await exporter.refresh()
         folder.open(source.metadata.cluster_id)
         following = ExportRun(exporter, StoreCopier(store), 2, clock=clock, say=say)
-        await following.follow(Ends(shared_cluster).ends, quiet_s=2)
+        await following.follow(Ends(shared_cluster).ends, quiet_s=2, is_ended=lambda: False)
         finished = following.finish({})
         folder.close()
         await store.close()
@@ -124,3 +133,56 @@ def test_a_followed_cluster_is_exported_to_its_last_record(shared_cluster, new_t
     records = 100 + 20 + 50
     for number in range(2):
         assert offsets(tmp_path / "kafka-logs" / f"{topic}-{number}") == list(range(records // 2 + 1))
+
+
+@pytest.fixture
+def export(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    """Run the command without Ray. Return its exit status and the offsets of ``orders``."""
+
+    def without_ray(_address, url, _folder):
+        return nullcontext(SimpleNamespace(copy=lambda job: batch_tasks._copy(url, job), jobs_at_once=1))
+
+    def export(*options: str) -> tuple[int, list[int]]:
+        code = run(["export", "--to", str(tmp_path / "kafka"), *options])
+        assert (tmp_path / "kafka" / "meta.properties").exists() == (code == 0)
+        return code, offsets(tmp_path / "kafka" / "orders-0")
+
+    monkeypatch.setattr(batch_tasks, "ray_copier", without_ray)
+    return export
+
+
+@pytest.fixture
+def unflushed(make_cluster, tmp_path: Path) -> InProcessCluster:
+    """A cluster with ten records in a WAL that is flushed only on request."""
+    (tmp_path / "wal").mkdir()
+    cluster: InProcessCluster = make_cluster(wal=seldom_flushed(tmp_path), default_wal="file", leaders_per_class=1)
+    cluster.create_topic("orders", 1, {})
+    fill(cluster, "orders", 10, [0])
+    return cluster
+
+
+@pytest.mark.parametrize("source", ["cluster", "bucket", "stopped"])
+def test_an_export_has_the_unflushed_records(unflushed, export, source: str) -> None:
+    options = ("-b", unflushed.bootstrap) if source == "cluster" else ("--store", unflushed.store_url)
+    if source == "stopped":
+        unflushed.stop()
+    assert export(*options) == (0, list(range(10)))
+
+
+def test_the_bucket_of_a_crashed_cluster_is_exported_only_on_request(unflushed, export, capsys, monkeypatch) -> None:
+    monkeypatch.setattr(common_moment, "PATIENCE_S", 0.5)
+    with unflushed.without_leaders(unflushed.leader_ids):
+        assert export("--store", unflushed.store_url) == (1, [])
+        assert "neither responded nor recorded a clean stop" in capsys.readouterr().err
+        assert export("--store", unflushed.store_url, "--at-once") == (0, [])
+    assert "complete" not in capsys.readouterr().out
+
+
+def test_following_ends_at_a_signal_and_then_has_the_last_records(unflushed, export, monkeypatch) -> None:
+    def note(text: str) -> None:
+        if text.startswith("following"):
+            fill(unflushed, "orders", 5, [0])
+            os.kill(os.getpid(), signal.SIGINT)
+
+    monkeypatch.setattr(export_command, "note", note)
+    assert export("-b", unflushed.bootstrap, "--follow") == (0, list(range(15)))

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
+from raylog.cli.interrupts import Interrupts
 from raylog.cli.options import on_cluster, seconds_option
 from raylog.cli.output import bytes_progress, note, print_json, print_table, say
 from raylog.client.cluster import Cluster
@@ -56,18 +57,27 @@ async def export(
         bool,
         typer.Option(
             "--follow",
-            help="Keep copying new records, and exit once producers have stopped (see --quiet), everything is copied "
-            "and no transaction is open. By default, the command exits after copying the records that are already in "
-            "the bucket.",
+            help="Keep copying new records until you press Ctrl-C or send SIGTERM. The export then finishes, once "
+            "producers have stopped and no transaction is open. A second signal aborts it. By default, the command "
+            "exits after copying the records that have been acknowledged so far.",
         ),
     ] = False,
     quiet: Annotated[
-        float,
+        float | None,
         seconds_option(
             least_s=1,
-            help="With --follow, treat producers as stopped after this many seconds without writes.",
+            help="With --follow, also finish after this many seconds without writes. This is for scripts that stop "
+            "the producers themselves.",
         ),
-    ] = 10,
+    ] = None,
+    at_once: Annotated[
+        bool,
+        typer.Option(
+            "--at-once",
+            help="Export only the records that are already in the bucket. Topics with a 'file' or 'zones' write-ahead "
+            "log (WAL) may then lack their last few seconds. Use this if the cluster and its WALs are lost.",
+        ),
+    ] = False,
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="Estimate the export's size and duration without writing anything.")
     ] = False,
@@ -109,6 +119,8 @@ async def export(
     from raylog.export.exporter import Exporter
     from raylog.storage.stores.store_url import opened
 
+    if follow and at_once:
+        raise InvalidError("--follow waits for every record, and --at-once for none: omit one of them.")
     clock, rng = SystemClock(), system_random()
     pattern = compiled(topics)
     folder = ExportFolder(to)
@@ -127,6 +139,7 @@ async def export(
         from raylog.actors.batch_tasks import ray_copier
 
         static = _static_settings(cluster) if follow or store is None else {}
+        ask_ends, interrupts = partial(_ends, cluster), Interrupts()
         folder.open(source.metadata.cluster_id)
         try:
             await exporter.resume()
@@ -136,12 +149,15 @@ async def export(
                 run = ExportRun(exporter, copier, copier.jobs_at_once, clock=clock, say=note)
                 with _progress(exporter.bytes_left) as on_copied:
                     await run.catch_up(on_copied)
-                if follow:
-                    await run.follow(partial(_ends, cluster), quiet)
-                finished = run.finish(static)
+                with interrupts.installed() if follow else nullcontext():
+                    if follow:
+                        await run.follow(ask_ends, quiet_s=quiet, is_ended=partial(interrupts.wait, 0))
+                    elif not at_once:
+                        await run.complete(ask_ends if store is None else None)
+                    finished = run.finish(static)
         finally:
             folder.close()
-    _print_finished(exporter, finished, follow=follow, json=json)
+    _print_finished(exporter, finished, at_once=at_once, json=json)
 
 
 def _progress(size: int) -> AbstractContextManager[Callable[[int], None]]:
@@ -190,8 +206,7 @@ def _plan(exporter: Exporter, speed: float | None) -> str:
     return f"{size:,} bytes will be copied to {exporter.folder.path}{duration}."
 
 
-def _print_finished(exporter: Exporter, finished: Finished, *, follow: bool, json: bool) -> None:
-
+def _print_finished(exporter: Exporter, finished: Finished, *, at_once: bool, json: bool) -> None:
     from raylog.export.broker_files import SERVER_PROPERTIES
 
     path = exporter.folder.path
@@ -203,18 +218,19 @@ def _print_finished(exporter: Exporter, finished: Finished, *, follow: bool, jso
                 "as_of": as_of,
                 "topics": _topics(exporter),
                 "left_out": [asdict(one) for one in finished.left_out],
+                "notes": finished.notes,
                 "open_transactions": finished.open_transactions,
             }
         )
-    for setting in finished.left_out:
-        note(str(setting))
+    for remark in (*finished.left_out, *finished.notes):
+        note(str(remark))
     if finished.open_transactions:
         names = ", ".join(finished.open_transactions)
-        note(f"Kafka will end these open transactions: {names}. Their pending offset commits are not exported.")
-    what = "the cluster" if follow else "the bucket"
+        note(f"Kafka will end these open transactions: {names}.")
+    what = "has the flushed records" if at_once else "is complete"
     say(
-        f"{path} is complete as of {as_of}: the end offsets of all {len(exporter.logs):,} partitions match {what}. "
-        f"Start Apache Kafka with {path / SERVER_PROPERTIES}."
+        f"{path} {what} as of {as_of}, in {len(exporter.logs):,} partitions. Start Apache Kafka with "
+        f"{path / SERVER_PROPERTIES}."
     )
 
 

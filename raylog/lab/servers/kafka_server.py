@@ -149,6 +149,18 @@ class ExportedKafka(KafkaServer):
 
     logs: Path
 
+    def _addresses(self) -> dict[str, str]:
+        """Return addresses for the exported listeners, of which the first is for clients."""
+        exported = re.search(r"^listeners=(.+)", (self.logs / "server.properties").read_text(), re.MULTILINE)
+        assert exported is not None
+        clients, *own = re.findall(r"(\w+)://", exported[1])
+        at = {clients: self.bootstrap} | {name: f"127.0.0.1:{free_port()}" for name in own}
+        return {
+            "controller.quorum.voters": f"1@{at['CONTROLLER']}",
+            "listeners": ",".join(f"{name}://{address}" for name, address in at.items()),
+            "advertised.listeners": ",".join(f"{name}://{at[name]}" for name in at if name != "CONTROLLER"),
+        }
+
     def command(self) -> Sequence[str]:
         settings = {**self._addresses(), "group.initial.rebalance.delay.ms": "0", **self.settings}
         overrides = [part for name, value in settings.items() for part in ("--override", f"{name}={value}")]

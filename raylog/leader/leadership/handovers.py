@@ -123,7 +123,7 @@ class Handovers:
         await self._flusher.write(self._wal_position())
 
     async def write_closing_slot(self) -> None:
-        """Flush all records, and then record that the WAL has no more. No partition may be served any longer."""
+        """Record that the WAL has no unflushed records. No partition may be served any longer."""
         await gather(*map(self._flusher.write, closing_events(self._wal_position())))
 
     def unconfirmed(self, partitions: Collection[TopicPartition]) -> list[Released]:
