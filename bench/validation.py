@@ -2,16 +2,17 @@
 same batches, and writes the table in docs/internals/writes.md."""
 
 import json
+import os
+import sys
 import time
 from random import Random
 
 from bench.harness import frame
+from raylog.actors.settings import worker_environment
 from raylog.costs.measured import MEDIAN
-from raylog.model.limits.gateway import GatewayLimits
 from raylog.model.limits.units import KIB
 from raylog.protocol.batches.batch import read_header
 from raylog.protocol.batches.batch_checks import validate_records
-from raylog.protocol.batches.batch_sample import SMALL_BYTES
 from raylog.protocol.batches.compression import CODEC_NAMES
 from raylog.protocol.batches.records import Record, compressed, encode_batch
 
@@ -51,17 +52,19 @@ def validation(batch_kib: int = 64) -> frame.Table:
     """Measure the CPU time of validating every record, in batches of this size after compression."""
     assert batch_kib > 0, "--batch-kib must be positive."
     rng = Random(1)
-    table = [["Codec", "Records", "Priced CPU time", "Validation", "Added for all batches", "Added by default"]]
+    table = [["Codec", "Records", "Priced CPU time", "Validation", "Share"]]
     for codec, name in CODEC_NAMES.items():
         count = 1000 * batch_kib * KIB // len(_batch(rng, 1000, codec))
         batches = [_batch(rng, count, codec) for _ in range(BATCHES)]
         size_bytes = sum(map(len, batches)) / BATCHES
         cpu_s, priced_s = min(_cpu_s(batches) for _ in range(ROUNDS)), _priced_s(size_bytes)
-        sampled = min(1, SMALL_BYTES / size_bytes + GatewayLimits().validated_share_min)
         times = (f"{1000 * each:.2f} ms" for each in (priced_s, cpu_s))
-        table.append([name, f"{count:,}", *times, f"{cpu_s / priced_s:.0%}", f"{sampled * cpu_s / priced_s:.1%}"])
+        table.append([name, f"{count:,}", *times, f"{cpu_s / priced_s:.1%}"])
     return table
 
 
 if __name__ == "__main__":
+    settings = worker_environment("")
+    if not settings.items() <= os.environ.items():  # the memory allocators read a gateway's settings only at the start
+        os.execve(sys.executable, sys.orig_argv, os.environ | settings)
     frame.run(validation)

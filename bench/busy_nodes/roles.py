@@ -30,7 +30,6 @@ from bench.busy_nodes.plan import TOPIC, Plan, Process, Role, Wal
 from raylog.actors.process import loop_thread
 from raylog.controller.ports import LeaderSite
 from raylog.gateway.gateway import ClientAddress, Gateway, GatewayPlace
-from raylog.gateway.producers import recompressor
 from raylog.lab.ports import free_port
 from raylog.leader.leader import Leader
 from raylog.model.admin import NewTopic
@@ -39,7 +38,6 @@ from raylog.model.ids import LeaderId
 from raylog.model.limits import Limits
 from raylog.model.load import process_usage
 from raylog.model.security import ListenerSecurity
-from raylog.protocol.batches import batch_sample
 from raylog.storage.stores.store_url import open_store
 from raylog.testing import _supervisor
 from raylog.testing._options import ClusterOptions
@@ -151,8 +149,7 @@ class _Roles(_supervisor.Supervisor):
 
         with patch.object(_supervisor, "Gateway", make):
             gateway = self._make_gateway(process.node, process.port)
-        with patch.object(recompressor, "BatchSample", _sample_of_old_connection):
-            await _run(gateway, process)
+        await _run(gateway, process)
 
     async def ensure_leader(self, leader_id: LeaderId, site: LeaderSite) -> None:
         self._leader_ids[self.node_of(leader_id)] = leader_id
@@ -206,13 +203,6 @@ def _options(plan: Plan, folder: Path) -> ClusterOptions:
         security=ListenerSecurity(certificate=str(folder / "server.pem")),
         broker_configs={"auto.leader.rebalance.enable": "false"},
     )
-
-
-def _sample_of_old_connection(share: float) -> batch_sample.BatchSample:
-    """Skip the full validation of a connection's first megabytes, which a short run would never get beyond."""
-    sample = batch_sample.BatchSample(share)
-    sample._seen_bytes += batch_sample.FIRST_BYTES
-    return sample
 
 
 async def _run(role: Gateway | Leader, process: Process) -> None:

@@ -1,6 +1,6 @@
 """Produce (key 0), versions 3-13: KIP-98 (idempotence), KIP-467 (record errors), KIP-516 (topic ids, v13).
 
-- The gateway validates batches (``raylog.protocol.batches.batch_checks``) before they put load on a leader process, and
+- The gateway validates every batch (``raylog.protocol.batches.batch_checks``) before it reaches a leader process, and
   corrects the same producer mistakes as Kafka. The leader does the checks that depend on the log: sequences, epochs and
   the keys of compacted topics.
 - Before the handler returns, each batch has its position in the order of its connection and partition.

@@ -4,7 +4,7 @@
 - ``delivery`` holds the state of one request, and builds its response.
 - ``topic_targets`` caches each topic's settings and leaders.
 - ``produce_path`` decides whether batches for other zones go through the bucket.
-- ``recompressor`` converts batches to their topic's ``compression.type``.
+- ``recompressor`` converts batches to their topic's ``compression.type``, and validates large ones.
 - ``transaction_waits`` tells transaction coordinators how long their producers wait for responses.
 
 A producer's throughput is its number of requests in flight, times the request size, divided by the response latency.

@@ -5,6 +5,7 @@ from kio.schema.errors import ErrorCode
 from raylog.gateway.leaders.budget import Budget
 from raylog.gateway.leaders.leaders import Leaders
 from raylog.gateway.leaders.routing import RouteIndex
+from raylog.gateway.producers.produce_path import leader_config
 from raylog.model.ids import LeaderId
 from raylog.model.links import LINK
 from raylog.model.routing import TopicRoute
@@ -30,7 +31,7 @@ class TopicTarget:
         self.name: str = route.name
         self.is_internal: bool = route.internal
         self.is_linked = LINK in route.configs
-        self.is_compacted: bool = settings.compacted
+        self.needs_summary: bool = leader_config(settings).reads_records
         self.keeps_times = not settings.log_append_time
         self.batch_bytes_max: int = settings.max_message_bytes
         self.codec: int | None = CODECS.get(settings.compression_type)

@@ -59,7 +59,7 @@ class PartitionConfig:
 
     @property
     def reads_records(self) -> bool:
-        """Whether an append must decode records, and not only headers."""
+        """Whether the topic has rules for records that their batch's header cannot answer."""
         return self.compacted or (not self.log_append_time and self.timestamp_before_max_ms != UNLIMITED)
 
     def expired_before_ms(self, now_ms: int) -> int:

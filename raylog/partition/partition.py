@@ -50,6 +50,7 @@ from raylog.protocol.batches.batch import (
 )
 from raylog.protocol.batches.gaps import empty_batches, with_bridges
 from raylog.protocol.batches.markers import EndMarker, encode_marker
+from raylog.protocol.batches.record_scan import RecordSummary
 from raylog.storage.backfill_format import BackfillStep
 from raylog.storage.data_object import IndexRow, ProducerRow
 from raylog.storage.reference import Reference
@@ -149,11 +150,17 @@ class Partition(PartitionView):
     # Appends
 
     def append(
-        self, records: Buffer, headers: Sequence[BatchHeader], *, now_ms: int, from_client: bool = True
+        self,
+        records: Buffer,
+        headers: Sequence[BatchHeader],
+        *,
+        now_ms: int,
+        from_client: bool = True,
+        summary: RecordSummary | None = None,
     ) -> AppendOutcome:
         """Validate batches, append them and assign their offsets. Return the appended batches, the original offsets of
         a duplicate, or an error. ``headers`` describes the batches in ``records``, whose format the gateway has
-        checked.
+        checked. ``summary`` is the result of that check, if the gateway has sent it.
 
         As in Kafka, an idempotent producer must send one batch at a time. If ``from_client`` is false, as for
         coordinators, sequence numbers are still checked, but the topic's rules on size, keys and timestamps are not.
@@ -170,7 +177,7 @@ class Partition(PartitionView):
                 # Duplicates skip validation, because the batch passed it the first time.
                 stamp = known.timestamp_ms if config.log_append_time else NO_TIMESTAMP_MS
                 return Duplicate(known.base_offset, known.last_offset, stamp)
-            rejected = check_batch(records, header, config, now_ms) if from_client else None
+            rejected = check_batch(records, header, config, now_ms, summary) if from_client else None
             if rejected is not None:
                 return rejected
             if known is not None:

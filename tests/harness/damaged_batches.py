@@ -6,8 +6,10 @@ from dataclasses import replace
 
 import lz4.frame
 
-from raylog.protocol.batches.batch import HEADER_BYTES, read_header, with_records
+from raylog.protocol.batches.batch import HEADER_BYTES, BatchHeader, read_header, with_records
+from raylog.protocol.batches.batch_checks import Validated
 from raylog.protocol.batches.compression import GZIP, LZ4, NONE, compress
+from raylog.protocol.batches.record_scan import RecordSummary, Scan
 from raylog.protocol.varints import append_varint, read_varint
 
 
@@ -80,6 +82,12 @@ MISFRAMED: dict[str, Callable[[int, bytes], tuple[int, bytes]]] = {
 """Kafka rejects these, and Raylog converts them."""
 UNREADABLE = (*MALFORMED, *MISCOMPRESSED)
 DAMAGES = (*UNREADABLE, *MISFRAMED, *MISNUMBERED, *UNUSUAL)
+
+
+def unvalidated(batch: bytes, header: BatchHeader, **_: object) -> Validated:
+    """Stand in for ``validate_records``, to store a damaged batch as releases up to 0.6.0 could."""
+    summary = RecordSummary(header.base_timestamp_ms, True)
+    return Validated(batch, header, Scan(summary, header.max_timestamp_ms, True, header.size_bytes))
 
 
 def damaged(batch: bytes, damage: str, codec: int = NONE, place: int = -1) -> bytes:

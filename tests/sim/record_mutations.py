@@ -3,16 +3,13 @@
 from collections.abc import Iterator
 from unittest.mock import patch
 
-from raylog.protocol.batches.batch_sample import BatchSample, _is_suspect
+from raylog.gateway.handlers.common import produce_intake
+from tests.harness.damaged_batches import unvalidated
 from tests.sim.detection.mutation import mutation
 
 
 @mutation(anomaly="^malformed batch")
 def records_are_validated() -> Iterator[None]:
-    """A gateway reads the records of suspect batches only."""
-
-    def selects(_, batch, header, now_ms, *, compacted, keeps_times):
-        return _is_suspect(batch, header, now_ms, keeps_times=keeps_times)
-
-    with patch.object(BatchSample, "selects", selects):
+    """A gateway checks only the header and the checksum of a small batch."""
+    with patch.object(produce_intake, "validate_records", unvalidated):
         yield

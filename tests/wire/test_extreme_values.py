@@ -11,17 +11,18 @@ from kio.schema.errors import ErrorCode
 from raylog.cli.main import run
 from raylog.client.cluster import Cluster
 from raylog.client.connection import ask, ask_all
+from raylog.gateway.handlers.common import produce_intake
 from raylog.model.errors import InvalidError
 from raylog.model.security import ListenerSecurity
 from raylog.model.settings.broker_config_keys import BROKER_CONFIGS
 from raylog.model.settings.topic_config import TOPIC_CONFIGS
-from raylog.protocol.batches.batch_sample import BatchSample
 from raylog.protocol.batches.records import Record, encode_batch
 from raylog.protocol.messages import request_of
 from raylog.protocol.schema import shapes
 from raylog.protocol.values import ms, ms64
 from raylog.protocol.wire import api_name, decode_response, encode_request, request_schema
 from tests.harness.cluster import PATIENCE_S
+from tests.harness.damaged_batches import unvalidated
 from tests.harness.log_reader import whole_log
 from tests.harness.transactions import transactional, wait_for_markers
 
@@ -127,12 +128,12 @@ def test_the_highest_possible_timestamp_is_read_and_found(shared_cluster, new_to
 
 
 def test_a_stored_timestamp_that_overflows_wraps_around_and_then_expires(shared_cluster, new_topic, monkeypatch):
-    """A gateway rejects such a batch, but only if it is in the sample whose records are validated."""
+    """A gateway rejects such a batch, but releases up to 0.6.0 could store it."""
     topic, recent_ms = new_topic(retention_ms="60000"), shared_cluster.clock.wall_ms() - 100_000
     times = recent_ms - 1, recent_ms - 1, -LONG_MAX, recent_ms
     batch = encode_batch([Record(value=b"v", timestamp_ms=each) for each in times])
     assert send(shared_cluster, topic, batch) is ErrorCode.invalid_record
-    monkeypatch.setattr(BatchSample, "selects", lambda *_, **__: False)
+    monkeypatch.setattr(produce_intake, "validate_records", unvalidated)
     assert not send(shared_cluster, topic, batch)
     assert look_up(shared_cluster, topic, -3) == look_up(shared_cluster, topic, recent_ms) == (3, recent_ms)
     maintain(shared_cluster, topic)

@@ -17,12 +17,12 @@ pytest.importorskip("pyiceberg")
 from raylog.bucket.source import Source
 from raylog.bucket.split_reader import SplitReader
 from raylog.cli.main import run
+from raylog.gateway.handlers.common import produce_intake
 from raylog.model.ids import TopicId
 from raylog.model.limits import Limits
 from raylog.model.runtime.clock import SystemClock, system_random
 from raylog.model.runtime.logs import role_logger
 from raylog.protocol.batches.batch import HEADER_BYTES, headers, with_records
-from raylog.protocol.batches.batch_sample import BatchSample
 from raylog.protocol.batches.records import Record, encode_batch
 from raylog.registry.http_client import HttpRegistry
 from raylog.storage.stores.store_url import open_store
@@ -32,6 +32,7 @@ from raylog.tables.rounds import TableRound
 from raylog.values.schema_registry import SchemaRegistry
 from tests.harness.cloud_servers import EMULATORS
 from tests.harness.cluster import PATIENCE_S
+from tests.harness.damaged_batches import unvalidated
 from tests.harness.programs import is_there
 from tests.harness.schema_registry import avro, record_type, schema_registry
 from tests.harness.transactions import transactional, wait_for_markers
@@ -143,8 +144,8 @@ def test_values_in_avro_name_their_schemas_which_change(shared_cluster, new_topi
 def test_a_batch_that_cannot_be_read_stops_no_table(
     shared_cluster, new_topic, monkeypatch, catalog: Any, schema: str
 ) -> None:
-    """Its producer has written it so. Gateways validate only a sample of the batches."""
-    monkeypatch.setattr(BatchSample, "selects", lambda *_, **__: False)
+    """Releases up to 0.6.0 could store such a batch."""
+    monkeypatch.setattr(produce_intake, "validate_records", unvalidated)
     topic = new_topic(1, raylog_wal="object", raylog_table_schema=schema)
     now_ms = SystemClock().wall_ms()
     batch = encode_batch([Record(value=b'{"a": 1}', timestamp_ms=now_ms)] * 9)

@@ -25,6 +25,7 @@ from raylog.partition.copied import CopiedBatch
 from raylog.partition.outcomes import Appended, AppendOutcome, PlacedBatch, Rejected
 from raylog.protocol.batches.batch import BatchHeader
 from raylog.protocol.batches.markers import EndMarker
+from raylog.protocol.batches.record_scan import RecordSummary
 from raylog.storage.append_times import tick
 from raylog.storage.backfill_format import BackfillStep, decisions_entry
 from raylog.storage.reference import URGENT, Reference
@@ -179,7 +180,13 @@ class Appender:
         return self._wal.silences_s
 
     def append(
-        self, hosted: HostedPartition, records: Buffer, headers: Sequence[BatchHeader], *, from_client: bool = True
+        self,
+        hosted: HostedPartition,
+        records: Buffer,
+        headers: Sequence[BatchHeader],
+        *,
+        from_client: bool = True,
+        summary: RecordSummary | None = None,
     ) -> AppendOutcome:
         """Assign offsets to batches, add them to the WAL, the write buffer and the tail cache, and return the outcome.
 
@@ -192,7 +199,8 @@ class Appender:
         end_offset = core.log_end_offset
         hosted.count_request()
         try:
-            outcome = core.append(records, headers, now_ms=self._clock.wall_ms(), from_client=from_client)
+            now_ms = self._clock.wall_ms()
+            outcome = core.append(records, headers, now_ms=now_ms, from_client=from_client, summary=summary)
             if type(outcome) is Appended:
                 self._write(hosted, outcome)
         except Exception as error:

@@ -109,7 +109,7 @@ class ProduceRequests:
         if is_unknown and not call.admit_unknown(hosted.partition, header):
             return RETRY_EARLIER_BATCH
         if reference is None:
-            outcome = self._appender.append(hosted, records, found)
+            outcome = self._appender.append(hosted, records, found, summary=call.row.summary)
         else:
             outcome = self._appender.append_uploaded(hosted, reference, id(call.connection))
         if not isinstance(outcome, Rejected) or outcome.error_code is not ErrorCode.out_of_order_sequence_number:

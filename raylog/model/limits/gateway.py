@@ -48,14 +48,12 @@ class GatewayLimits:
     """Maximum total size of in-flight requests from a gateway to one leader process. Above this, further batches for
     that leader wait in the gateway, which pauses reading from their connections."""
     recompression_threads: int = 2
-    """Number of threads in which a gateway converts batches to their topic's ``compression.type``, and validates
-    large ones. When all are busy, connections take turns, and the gateway pauses reading from those with a backlog."""
+    """Number of threads in which a gateway converts batches to their topic's ``compression.type``. When all are
+    busy, connections take turns, and the gateway pauses reading from those with a backlog. One more thread validates
+    large requests, and another handles batches that expand beyond 8 MiB."""
     recompression_bytes_max: int = 64 * MIB
     """Maximum size to which a batch may expand when a gateway converts it to its topic's ``compression.type``. A larger
     one gets MESSAGE_TOO_LARGE."""
-    validated_share_min: float = 0.01
-    """Minimum share of produced batches in which a gateway validates every record. Set it to 1 to validate all batches,
-    as Kafka does. Small batches, a connection's first batches and those of compacted topics are always validated."""
     shared_bytes_max: int = 80 * MIB
     """Size of the shared memory through which a gateway passes large requests to leader processes on the same machine.
     When it is full, requests go through a socket."""

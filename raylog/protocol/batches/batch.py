@@ -265,6 +265,11 @@ def view_of(records: Buffer) -> memoryview:
     return records if isinstance(records, memoryview) else memoryview(records)
 
 
+def body_of(records: Buffer, header: BatchHeader) -> memoryview:
+    """Return the batch's encoded records, which follow its header."""
+    return view_of(records)[header.position + HEADER_BYTES : header.end]
+
+
 def has_valid_crc(records: Buffer, header: BatchHeader) -> bool:
     """Return whether the batch's bytes match its CRC-32C."""
     position = header.position

@@ -1,7 +1,7 @@
 """Validates a produced batch before it is sent to a leader process, by the rules of Kafka's ``LogValidator``.
 
-``validate`` checks the header and the CRC of every batch. ``validate_records`` reads the records of those that
-``batch_sample`` selects.
+Every batch passes ``validate``, which checks the header and the CRC, and then ``validate_records`` or
+``recompression``, which read the records.
 
 Retention and searches by time depend on a batch's max timestamp, but some clients omit it (Sarama before 1.45.1) or
 compute it from only some records (kafkajs). As in Kafka, the correct value is written into the header with a new CRC,
@@ -27,17 +27,26 @@ from raylog.protocol.batches.batch import (
     MAGIC_POSITION,
     TRANSACTIONAL,
     BatchHeader,
+    body_of,
     has_valid_crc,
     list_headers,
     read_header,
     with_records,
 )
 from raylog.protocol.batches.compression import ZSTD, ExpansionError, has_kafkas_framing
-from raylog.protocol.batches.record_scan import Scan, checked_newest_ms, numbered, plain_records, scan_records
+from raylog.protocol.batches.record_scan import (
+    RECORD_BYTES_MIN,
+    Scan,
+    checked_newest_ms,
+    numbered,
+    plain_records,
+    scan_batch,
+    scan_records,
+)
 
 _FIRST_VERSION_WITH_ZSTD: Final = 7
 """The first version of Produce that allows zstd (KIP-110)."""
-_RECORD_BYTES_MIN: Final = 7
+_LONG_MIN: Final = -(2**63)
 
 
 class RecordsError(InvalidError):
@@ -48,20 +57,24 @@ class RecordsError(InvalidError):
         self.error_code = error_code
 
 
+class RecordsExpansionError(RecordsError):
+    """A produced batch expands to more than the caller allows. It may be valid."""
+
+
 @dataclass(slots=True, init=False)
 class Validated:
     """A batch whose records have been read."""
 
     records: Buffer
     header: BatchHeader
-    plain_bytes: int
+    scan: Scan
     needs_framing: bool
     """Whether the batch must be compressed again before it is stored (``recompression``)."""
 
-    def __init__(self, records: Buffer, header: BatchHeader, plain_bytes: int, needs_framing: bool = False) -> None:
+    def __init__(self, records: Buffer, header: BatchHeader, scan: Scan, needs_framing: bool = False) -> None:
         self.records = records
         self.header = header
-        self.plain_bytes = plain_bytes
+        self.scan = scan
         self.needs_framing = needs_framing
 
 
@@ -69,40 +82,51 @@ def validate_records(batch: Buffer, header: BatchHeader, *, keeps_times: bool, p
     """Check every record of a batch that has passed ``validate``. Return the same batch, or a repaired copy.
 
     ``keeps_times`` is false if the leader process will override the timestamps with LogAppendTime. Raises
-    ``RecordsError`` as ``read_records`` does.
+    ``RecordsError`` as ``read_records`` does, but never holds all the records of a compressed batch in memory.
     """
-    plain, scan = read_records(batch, header, plain_bytes_max)
+    try:
+        scan = _checked(scan_batch(batch, header, plain_bytes_max))
+    except CorruptError as error:
+        raise _refusal(error, plain_bytes_max) from None
     if header.codec and not scan.is_numbered:
         raise RecordsError(ErrorCode.invalid_record, "The offset deltas of a compressed batch must count up from 0.")
-    body = memoryview(batch)[header.position + HEADER_BYTES : header.end]
-    if not has_kafkas_framing(header.codec, body):
-        return Validated(batch, header, len(plain), needs_framing=True)
+    if header.codec and not has_kafkas_framing(header.codec, body_of(batch, header)):
+        return Validated(batch, header, scan, needs_framing=True)
     made = header
     if keeps_times and (scan.newest_ms != header.max_timestamp_ms or header.log_append_time):
         made = replace(header, attributes=header.attributes & ~LOG_APPEND_TIME, max_timestamp_ms=scan.newest_ms)
     if not scan.is_numbered:  # Kafka accepts this too, but stores the wrong offsets
-        batch, header = with_records(made, numbered(plain, header))
+        batch, header = with_records(made, numbered(plain_records(batch, header), header))
     elif made is not header:
-        batch, header = with_records(made, body)
-    return Validated(batch, header, len(plain))
+        batch, header = with_records(made, body_of(batch, header))
+    return Validated(batch, header, scan)
 
 
 def read_records(batch: Buffer, header: BatchHeader, plain_bytes_max: int) -> tuple[bytes, Scan]:
     """Decompress and scan a produced batch's records.
 
-    Raises ``RecordsError`` with INVALID_RECORD if they are malformed, or with MESSAGE_TOO_LARGE if they expand beyond
-    ``plain_bytes_max``.
+    Raises ``RecordsError`` with INVALID_RECORD if they are malformed, or ``RecordsExpansionError`` with
+    MESSAGE_TOO_LARGE if they expand beyond ``plain_bytes_max``.
     """
     try:
         plain = plain_records(batch, header, plain_bytes_max)
-        scan = scan_records(plain, header)
-        checked_newest_ms(scan)
-    except ExpansionError:
-        message = f"A record batch exceeds {plain_bytes_max} bytes once decompressed: send smaller batches."
-        raise RecordsError(ErrorCode.message_too_large, message) from None
+        return plain, _checked(scan_records(plain, header))
     except CorruptError as error:
-        raise RecordsError(ErrorCode.invalid_record, str(error)) from None
-    return plain, scan
+        raise _refusal(error, plain_bytes_max) from None
+
+
+def _checked(scan: Scan) -> Scan:
+    checked_newest_ms(scan)
+    if scan.summary.oldest_ms < _LONG_MIN:
+        raise CorruptError("A record's timestamp does not fit into 64 bits.")
+    return scan
+
+
+def _refusal(error: CorruptError, plain_bytes_max: int) -> RecordsError:
+    if isinstance(error, ExpansionError):
+        message = f"A record batch exceeds {plain_bytes_max} bytes once decompressed: send smaller batches."
+        return RecordsExpansionError(ErrorCode.message_too_large, message)
+    return RecordsError(ErrorCode.invalid_record, str(error))
 
 
 def validate(records: Buffer | None, *, max_batch_bytes: int, api_version: int = 13) -> BatchHeader:
@@ -167,7 +191,7 @@ def _validate_header(header: BatchHeader) -> None:
     if header.attributes & TRANSACTIONAL and header.producer_id < 0:
         raise RecordsError(ErrorCode.invalid_record, "A transactional batch has no producer id.")
     count, body_bytes = header.record_count, header.size_bytes - HEADER_BYTES
-    if not header.codec and count * _RECORD_BYTES_MIN > body_bytes:
+    if not header.codec and count * RECORD_BYTES_MIN > body_bytes:
         raise RecordsError(
             ErrorCode.invalid_record, f"A batch of {header.size_bytes} bytes cannot hold {count} records."
         )

@@ -66,4 +66,4 @@ def recompress(batch: Buffer, header: BatchHeader, target: Target) -> Validated:
     # On a LogAppendTime topic, the producer's timestamp type stays for the leader process to check.
     dropped = CODEC_MASK | DELETE_HORIZON | (LOG_APPEND_TIME if target.keeps_times else 0)
     made = replace(header, attributes=header.attributes & ~dropped | target.codec, max_timestamp_ms=scan.newest_ms)
-    return Validated(*with_records(made, packed), len(plain))
+    return Validated(*with_records(made, packed), scan)

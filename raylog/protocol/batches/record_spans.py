@@ -14,7 +14,7 @@ from raylog.model.errors import CorruptError
 from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.batches.batch import DELETE_HORIZON, BatchHeader, with_records
 from raylog.protocol.batches.compression import compress
-from raylog.protocol.batches.record_scan import checked_newest_ms, numbered, plain_records, scan_records
+from raylog.protocol.batches.record_scan import checked_newest_ms, numbered, plain_records, scan_batch, scan_records
 from raylog.protocol.varints import append_varint, read_varint, wrapped
 
 _ATTRIBUTES_BYTES: Final = 1
@@ -125,4 +125,4 @@ def newest_timestamp_ms(batch: Buffer, header: BatchHeader) -> int:
     if they are malformed."""
     if header.log_append_time:
         return header.max_timestamp_ms
-    return checked_newest_ms(scan_records(plain_records(batch, header), header))
+    return checked_newest_ms(scan_batch(batch, header))

@@ -5,6 +5,7 @@ A *batch table* has one *row* for each batch. A connection numbers its rows cons
     [size i32][0x82][the first row's number i64][the size of all rows i32][rows][each row's records]
     row: [chain i32][timeout i32][partition i32][records' size i32][Produce version u8][flags u8]
          [topic's size u8][transactional id's size i16, or -1][topic][transactional id]
+         [the oldest timestamp i64, if the flags announce a summary of the records]
 
 A *result table* has the results that became ready together, of any batch tables and in any order::
 
@@ -24,6 +25,7 @@ from kio.schema.errors import ErrorCode
 from raylog.model.errors import InvalidError
 from raylog.model.ids import TopicId
 from raylog.model.runtime.buffers import Buffer
+from raylog.protocol.batches.record_scan import RecordSummary
 from raylog.protocol.kafka.records import TopicKey
 from raylog.protocol.produce_results import NO_ERROR, BatchResult
 
@@ -38,8 +40,11 @@ _RESULTS_HEAD_BYTES: Final = 9
 _RESULT: Final = struct.Struct(">ihqqq")
 _RESULT_BYTES: Final = 30
 _I32: Final = struct.Struct(">i")
+_I64: Final = struct.Struct(">q")
 _STARTS_REQUEST: Final = 1
 _HAS_TOPIC_ID: Final = 2
+_HAS_SUMMARY: Final = 4
+_HAS_ALL_KEYS: Final = 8
 _COPIED_BYTES_MAX: Final = 4096
 """Smaller records are copied. That is cheaper than a view, and does not keep other clients' records in memory."""
 
@@ -47,7 +52,17 @@ _COPIED_BYTES_MAX: Final = 4096
 class Row:
     """A batch, with the fields of its client's request that the leader needs."""
 
-    __slots__ = ("chain", "index", "records", "starts_request", "timeout_ms", "topic", "transactional_id", "version")
+    __slots__ = (
+        "chain",
+        "index",
+        "records",
+        "starts_request",
+        "summary",
+        "timeout_ms",
+        "topic",
+        "transactional_id",
+        "version",
+    )
 
     def __init__(
         self,
@@ -60,6 +75,7 @@ class Row:
         timeout_ms: int,
         transactional_id: str | None,
         starts_request: bool,
+        summary: RecordSummary | None = None,
     ) -> None:
         self.topic = topic
         self.index = index
@@ -72,6 +88,8 @@ class Row:
         self.transactional_id = transactional_id
         self.starts_request = starts_request
         """False if the previous row is from the same request."""
+        self.summary = summary
+        """Set if the topic has rules for individual records."""
 
 
 class BatchTable:
@@ -96,12 +114,16 @@ class BatchTable:
             name, flags = topic.int.to_bytes(16, "big"), flags | _HAS_TOPIC_ID
         owner = b"" if row.transactional_id is None else row.transactional_id.encode()
         owner_bytes = -1 if row.transactional_id is None else len(owner)
+        tail = name + owner if owner else name
+        if row.summary is not None:
+            flags |= _HAS_SUMMARY | (_HAS_ALL_KEYS if row.summary.has_all_keys else 0)
+            tail += _I64.pack(row.summary.oldest_ms)
         fields = _ROW.pack(row.chain, row.timeout_ms, row.index, size_bytes, row.version, flags, len(name), owner_bytes)
         self._rows.append(fields)
-        self._rows.append(name + owner if owner else name)
+        self._rows.append(tail)
         self._records.append(row.records)
         self._has_large = self._has_large or size_bytes > _COPIED_BYTES_MAX
-        size_bytes += ROW_BYTES + len(name) + len(owner)
+        size_bytes += ROW_BYTES + len(tail)
         self.count += 1
         self.size_bytes += size_bytes
         return size_bytes
@@ -148,6 +170,9 @@ def _rows(frame: bytes | memoryview, rows_end: int) -> list[Row]:
             transactional_id=None if owner_bytes < 0 else table[name_end:at].decode(),
             starts_request=flags & _STARTS_REQUEST != 0,
         )
+        if flags & _HAS_SUMMARY:
+            row.summary = RecordSummary(_I64.unpack_from(table, at)[0], flags & _HAS_ALL_KEYS != 0)
+            at += _I64.size
         rows.append(row)
     if at != rows_end or end != len(frame):
         raise ValueError("its parts do not add up to its size")

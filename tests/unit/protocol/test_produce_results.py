@@ -9,6 +9,7 @@ from kio.schema.errors import ErrorCode
 
 from raylog.gateway.handlers import served_apis
 from raylog.model.errors import InvalidError
+from raylog.protocol.batches.record_scan import RecordSummary
 from raylog.protocol.internal.writes import BatchTable, ResultTable, Row, decode_batches, decode_results
 from raylog.protocol.produce_results import BatchResult, ProducedBatch, failure, produce_response
 from raylog.protocol.topic_produce import FIRST_VERSION_WITH_TOPIC_IDS, PRODUCE
@@ -22,6 +23,10 @@ RESULT_FIELDS = ("append_time_ms", "base_offset", "error_code", "faults", "log_s
 
 def values(entity, names):
     return [getattr(entity, name) for name in names]
+
+
+def summary_of(row):
+    return row.summary and values(row.summary, RecordSummary.__slots__)
 
 
 def success(rng):
@@ -38,6 +43,7 @@ def row(rng):
         timeout_ms=rng.getrandbits(31),
         transactional_id=rng.choice((None, None, "", "é", "x" * 32_767)),
         starts_request=rng.random() < 0.5,
+        summary=rng.choice((None, RecordSummary(rng.getrandbits(64) - 2**63, rng.random() < 0.5))),
     )
 
 
@@ -78,6 +84,7 @@ def test_rows_arrive_unchanged(form):
             first,
             [values(one, ROW_FIELDS) for one in rows],
         )
+        assert list(map(summary_of, found)) == list(map(summary_of, rows))
 
 
 def test_a_damaged_table_raises_only_invalid_error():

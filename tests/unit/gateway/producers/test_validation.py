@@ -9,59 +9,106 @@ import pytest
 from kio.schema.errors import ErrorCode
 
 from raylog.gateway.producers import recompressor
-from raylog.protocol.batches import batch_sample
+from raylog.model.runtime.clock import SystemClock
 from raylog.protocol.batches.batch import HEADER_BYTES, TRANSACTIONAL, read_header, with_records
-from raylog.protocol.batches.compression import LZ4, ZSTD, has_kafkas_framing
-from raylog.protocol.batches.records import Record, decode_records, encode_batch
+from raylog.protocol.batches.compression import CODEC_NAMES, LZ4, NONE, ZSTD, has_kafkas_framing
+from raylog.protocol.batches.records import Record, compressed, decode_records, encode_batch
 from tests.harness.damaged_batches import MISFRAMED, damaged
 from tests.unit.gateway.handlers.test_produce import log, produce
 from tests.unit.gateway.producers.test_recompressor import MEGABYTE, batch, copied_bytes, errors, received
 
 
-@pytest.mark.parametrize(
-    ("share", "policy", "first", "is_sampled"),
-    [
-        (0.01, "delete", batch(b"a"), True),
-        (1, "delete", batch(b"a"), False),
-        (0.01, "compact", batch(b"a"), False),
-        (0.01, "delete", damaged(batch(b"a"), "truncated"), False),
-        (0.01, "delete", damaged(batch(b"a"), "offset too high"), False),
-        (0.01, "delete", damaged(batch(2 * MEGABYTE), "truncated", ZSTD), False),
-    ],
-    ids=["default", "all", "compacted", "after a rejection", "after a repair", "after a rejection in a thread"],
-)
-async def test_which_later_batches_are_validated(make_world, monkeypatch, share, policy, first, is_sampled):
-    monkeypatch.setattr(batch_sample, "FIRST_BYTES", 1)
-    world = await make_world(validated_share_min=share)
-    await world.leader(1, log())
-    await world.topic("t", [1], cleanup_policy=policy, message_timestamp_type="LogAppendTime")
-    client = await world.client()
-    await client.ask(produce({("t", 0): first}))
-    large = damaged(encode_batch([Record(key=b"k", value=Random(1).randbytes(100_000))] * 3), "truncated")
-    response = await client.ask(produce({("t", 0): large}))
-    assert errors(response) == [ErrorCode.none if is_sampled else ErrorCode.invalid_record]
-
-
-@pytest.mark.parametrize("sizes", [[3], [1, 1]])
-async def test_a_request_that_expands_far_waits_for_a_thread_and_keeps_its_order(world, monkeypatch, sizes):
-    began, finish, real = threading.Event(), threading.Event(), recompressor._outcome
+@pytest.fixture
+def hold(monkeypatch):
+    """Makes the jobs that match ``hold.applies`` wait in their thread until the test sets ``hold.finish``."""
+    real = recompressor._outcome
 
     def gated(job):
-        began.set()
-        assert finish.wait(30)
+        if gated.applies(job):
+            gated.count += 1
+            assert gated.finish.wait(30)
         return real(job)
 
+    gated.applies, gated.count, gated.finish = lambda _: True, 0, threading.Event()
     monkeypatch.setattr(recompressor, "_outcome", gated)
+    yield gated
+    gated.finish.set()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("codec", CODEC_NAMES)
+async def test_a_fault_is_found_however_many_correct_batches_precede_it(world, codec):
+    leader = await world.leader(1, log())
+    await world.topic("t", [1])
+    client, rng, now_ms = await world.client(), Random(1), SystemClock().wall_ms()
+    plain = encode_batch([Record(value=rng.randbytes(30_000), timestamp_ms=now_ms + n) for n in range(30)])
+    good = compressed(plain, codec)
+    for _ in range(10):
+        await client.ask(produce({("t", 0): good}))
+    response = await client.ask(produce({("t", 0): damaged(plain, "value overruns", codec, place=20)}))
+    assert errors(response) == [ErrorCode.invalid_record]
+    mistimed, _ = with_records(replace(read_header(good), max_timestamp_ms=now_ms + 5), good[HEADER_BYTES:])
+    assert errors(await client.ask(produce({("t", 0): mistimed}))) == [ErrorCode.none]
+    assert received(leader) == [good] * 11
+
+
+@pytest.mark.parametrize("size", [2, 9], ids=["large", "oversized"])
+async def test_a_fault_is_found_in_a_thread(world, size):
+    leader = await world.leader(1, log())
+    await world.topic("t", [1])
+    client = await world.client()
+    client.send(produce({("t", 0): damaged(batch(size * MEGABYTE), "padded", ZSTD)}), produce({("t", 0): batch(b"a")}))
+    assert errors((await client.receive())[1]) + errors((await client.receive())[1]) == [ErrorCode.invalid_record, 0]
+    assert received(leader) == [batch(b"a")]
+
+
+@pytest.mark.parametrize("sizes", [[3], [1, 1], [9]])
+async def test_a_request_that_expands_far_waits_for_a_thread_and_keeps_its_order(world, hold, sizes):
     leader = await world.leader(1, log())
     await world.topic("t", [1, 1])
     client, other, last = await world.client(), await world.client(), ("t", len(sizes) - 1)
     large = {("t", index): batch(size * MEGABYTE, LZ4) for index, size in enumerate(sizes)}
     client.send(produce(large), produce({last: batch(b"later")}))
-    await world.until(began.is_set)
+    await world.until(lambda: hold.count)
     await other.ask(produce({last: batch(b"other")}))
-    finish.set()
+    hold.finish.set()
     assert errors((await client.receive())[1]) + errors((await client.receive())[1]) == [0] * (len(sizes) + 1)
     assert (received(leader)[-3:], copied_bytes(world)) == ([batch(b"other"), large[last], batch(b"later")], 0)
+
+
+@pytest.mark.parametrize("compression", ["producer", "lz4"])
+async def test_bombs_on_many_connections_take_one_thread_and_delay_no_other_batch(world, hold, compression):
+    hold.applies = lambda job: job.is_oversized
+    await world.leader(1, log())
+    await world.topic("t", [1], compression_type=compression)
+    clients, bomb = [await world.client() for _ in range(4)], batch(9 * MEGABYTE, ZSTD)
+    for client in clients:
+        client.send(produce({("t", 0): bomb}))
+    await world.until(lambda: hold.count)
+    other = await world.client()
+    for value in b"small", 3 * MEGABYTE:
+        assert errors(await other.ask(produce({("t", 0): batch(value, ZSTD)}))) == [ErrorCode.none]
+    assert hold.count == 1
+    hold.finish.set()
+    assert [errors((await client.receive())[1]) for client in clients] == [[ErrorCode.none]] * 4
+
+
+async def test_slow_conversions_delay_no_validation(world, hold):
+    hold.applies = lambda job: job.converts
+    await world.leader(1, log())
+    await world.topic("converted", [1], compression_type="gzip")
+    await world.topic("t", [1])
+    for _ in range(3):
+        (await world.client()).send(produce({("converted", 0): batch(b"a")}))
+    await world.until(lambda: hold.count == 2)
+    assert errors(await (await world.client()).ask(produce({("t", 0): batch(3 * MEGABYTE, LZ4)}))) == [ErrorCode.none]
+
+
+async def test_a_request_of_several_uncompressed_megabytes_needs_no_thread(world, hold):
+    await world.leader(1, log())
+    await world.topic("t", [1] * 3)
+    response = await (await world.client()).ask(produce({("t", index): batch(MEGABYTE, NONE) for index in range(3)}))
+    assert (errors(response), hold.count) == ([ErrorCode.none] * 3, 0)
 
 
 async def test_a_batch_that_expands_beyond_the_limit_fails_alone(world, monkeypatch):

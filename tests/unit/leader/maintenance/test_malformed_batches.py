@@ -8,7 +8,6 @@ from raylog.bucket.record_table import record_tables
 from raylog.leader.links.failback.steps import Visible, acceptable, joined, steps
 from raylog.leader.maintenance.head_trim import first_batch_from
 from raylog.model.errors import CorruptError
-from raylog.partition import record_checks
 from raylog.protocol.batches.batch import read_header
 from raylog.protocol.batches.compression import GZIP
 from raylog.protocol.batches.records import Record, decode_records, encode_batch, read_pairs, stored_records
@@ -27,7 +26,7 @@ def batch(*offsets):
 @pytest.mark.parametrize("keys_max", [1, 1000])
 @pytest.mark.parametrize("damage", ["truncated", "stream cut short", *MISNUMBERED])
 async def test_cleaning_continues_and_keeps_the_latest_values(cluster, kit, monkeypatch, damage, keys_max):  # noqa: F811
-    monkeypatch.setattr(record_checks, "_check_records", lambda *_: None)  # as before the topic was compacted
+    monkeypatch.setattr("raylog.partition.partition.check_batch", lambda *_: None)  # as before the topic was compacted
     cluster.limits = replace(LIMITS, compaction=replace(LIMITS.compaction, cleaning_keys_max=keys_max))
     client, faulty = await cluster.lead(kit.assignment(**COMPACTED)), damaged(batch(0, 1, 2), damage, GZIP)
     await client.ask(kit.produce_request({0: faulty}))
