@@ -28,7 +28,7 @@ from raylog.controller.placement.node import Node, nodes_taking
 from raylog.controller.placement.node_leaders import surplus
 from raylog.model.admin import Move, MoveResult, Released
 from raylog.model.ids import BrokerId, LeaderId, LogEpoch, TopicPartition
-from raylog.model.settings.topic_config import wants_dedicated_leaders
+from raylog.model.settings.topic_config import TOPIC_NAME_LENGTH_MAX, wants_dedicated_leaders
 
 
 @dataclass(slots=True, kw_only=True)
@@ -100,7 +100,9 @@ def _topic_of(state: MetadataState, move: Move) -> TopicState:
     """Return the move's topic. Raises Refused if the partition does not exist."""
     topic = state.topic(move.topic)
     if topic is None:
-        raise Refused(ErrorCode.unknown_topic_or_partition, f"Unable to find a topic named {move.topic}.")
+        raise Refused(
+            ErrorCode.unknown_topic_or_partition, f"Unable to find a topic named {move.topic[:TOPIC_NAME_LENGTH_MAX]}."
+        )
     if not 0 <= move.partition < len(topic.partitions):
         raise Refused(ErrorCode.unknown_topic_or_partition, f"Unable to find partition {move.topic}-{move.partition}.")
     return topic

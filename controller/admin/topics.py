@@ -130,6 +130,7 @@ def create_topic(
     else:
         count, factor = _size(state, rules, topic)
         configs = _checked_configs(topic.configs)
+        check_capacity(state, rules, count)
     dedicated = topic_config.wants_dedicated_leaders(configs)
     placement = place(state, rules, wal_class_of(rules, configs), count, dedicated=dedicated)
     created = TopicCreated(
@@ -191,6 +192,7 @@ def add_partitions(
         )
     for replicas in assignments or ():
         check_replicas(state, replicas)
+    check_capacity(state, rules, total - present)
     dedicated = topic_config.wants_dedicated_leaders(topic.configs)
     own = state.leaders_of(topic.topic_id)
     # A topic keeps its WAL class even if the default has changed.
@@ -237,6 +239,20 @@ def check_writable(state: MetadataState) -> None:
     """Raise Refused on a standby cluster, whose topics mirror the primary's."""
     if PRIMARY_LINK in state.links:
         raise Refused(ErrorCode.policy_violation, READ_ONLY)
+
+
+def check_capacity(state: MetadataState, rules: ClusterRules, added: int) -> None:
+    """Raise Refused if ``added`` new partitions would exceed the cluster's limit.
+
+    A standby cluster is exempt. Its primary enforces the limit, and every topic that the primary has must be copied.
+    """
+    present = state.totals().partitions
+    if present + added > rules.cluster_partitions_max and PRIMARY_LINK not in state.links:
+        raise Refused(
+            ErrorCode.policy_violation,
+            f"The cluster has {present} partitions, and {added} more would exceed its maximum: delete topics, or raise "
+            f"the limit controller.cluster_partitions_max ({rules.cluster_partitions_max}).",
+        )
 
 
 def check_new_name(state: MetadataState, name: str) -> None:

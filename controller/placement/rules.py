@@ -21,6 +21,7 @@ class ClusterRules:
     """The URL of each WAL class. If empty, gateways use their startup configuration."""
     leaders_per_class: int
     topic_partitions_max: int
+    cluster_partitions_max: int = ControllerLimits().cluster_partitions_max
     broker_configs: dict[str, str] = field(default_factory=dict)
     """The broker settings from the configuration file, and the recorded ones that it omits. Dynamic settings override
     them."""
@@ -32,7 +33,11 @@ class ClusterRules:
     def checked(cls, limits: ControllerLimits, **settings: Any) -> ClusterRules:
         """Build validated rules from these settings. Raises InvalidError if the default WAL class does not exist or a
         broker setting is invalid."""
-        rules = cls(topic_partitions_max=limits.topic_partitions_max, **settings)
+        rules = cls(
+            topic_partitions_max=limits.topic_partitions_max,
+            cluster_partitions_max=limits.cluster_partitions_max,
+            **settings,
+        )
         if rules.default_wal not in rules.wal_classes:
             names = ", ".join(rules.wal_classes)
             raise InvalidError(f"The default WAL class '{rules.default_wal}' is not one of: {names}.")

@@ -14,7 +14,9 @@ from raylog.gateway.clients.api_errors import API_ERRORS
 from raylog.gateway.fetch.responses import FetchOutcome
 from raylog.gateway.registry import Api, EncodedResponse, Response
 from raylog.protocol.error_codes import error_codes
+from raylog.protocol.fetch_codec import SHARE_FETCH_KEY
 from raylog.protocol.gather import Part
+from raylog.protocol.topic_produce import PRODUCE
 from raylog.protocol.transport.frame_memory import SIZE_BYTES
 from raylog.protocol.values import ms
 from raylog.protocol.wire import RequestHead, encode_response, read_response, with_correlation_id, with_throttle_time
@@ -48,14 +50,17 @@ def _with_codes(entity: Any, sent: Mapping[ErrorCode, ErrorCode]) -> Any:
 BUFFERS: Final = (bytes, memoryview, bytearray)
 """The types of a response that is already encoded, such as a frame from a leader."""
 NO_ERRORS: Final[AbstractSet[ErrorCode]] = frozenset()
+_OF_ANY_SIZE: Final = frozenset({PRODUCE, 3, SHARE_FETCH_KEY})
+"""Produce, Metadata and ShareFetch, whose responses the request, the cluster's partitions and the fetch size bound."""
 
 
 def encode_for_client(
-    api: Api, head: RequestHead, response: Payload | EncodedResponse | FetchOutcome | None
+    api: Api, head: RequestHead, response: Payload | EncodedResponse | FetchOutcome | None, bytes_max: int = 0
 ) -> tuple[Sequence[Part], AbstractSet[ErrorCode]]:
     """Encode a handler's response, and return the buffers and its error codes. A response of None has no buffers.
 
     If the request's version is too new, the response uses the oldest version, which the client understands (KIP-511).
+    Raises TooLargeError if ``bytes_max`` is set, and the response exceeds it.
     """
     if isinstance(response, FetchOutcome):
         return _encode_fetch(head, response, 0)
@@ -69,7 +74,7 @@ def encode_for_client(
     if head is RAW_TOKEN:
         return encode_raw_token(sent), codes
     version = head.api_version if head.api_version <= api.max_version else api.min_version
-    return encode_response(head.correlation_id, sent, version), codes
+    return encode_response(head.correlation_id, sent, version, 0 if api.key in _OF_ANY_SIZE else bytes_max), codes
 
 
 def encode_throttled(api: Api, head: RequestHead, response: Response, throttle_s: float) -> Sequence[Part]:

@@ -5,6 +5,8 @@ responses. ``gates`` lists the conditions under which reading pauses.
 """
 
 import math
+from collections.abc import Callable
+from functools import partial
 
 from raylog.gateway.clients.gates import HandlerLimit, LoginGate, ReadingRule
 from raylog.gateway.clients.request_watch import RequestWatch
@@ -47,6 +49,8 @@ class RegulatedConnection(FrameProtocol):
         self._pipeline: Pipeline | None = None
         """The connection's Produce statistics. None until its first Produce request."""
         self._is_gone = False
+        self._reserved_bytes = 0
+        """The share of the memory budget for wide requests that is reserved for the connection's next request."""
 
     # Requests in flight
 
@@ -61,6 +65,8 @@ class RegulatedConnection(FrameProtocol):
         The request counts against the gateway's memory budget. Reading from the client pauses if a limit is exceeded.
         """
         pending = PendingResponse(api, head, size_bytes, self._clock.monotonic())
+        if self._reserved_bytes:
+            pending.wide_bytes, self._reserved_bytes = self._reserved_bytes, 0
         self.last_active_s = pending.received_s
         self.request_bytes += size_bytes
         self._queue.add(pending)
@@ -71,6 +77,12 @@ class RegulatedConnection(FrameProtocol):
         elif self._reading.is_full(self._queue):
             self._regulate_reading()
         return pending
+
+    def _note_waiting(self, pending: PendingResponse) -> None:
+        """Count a response that waits for an earlier one against the connection's limit."""
+        self._queue.note_waiting(pending)
+        if self._reading.is_full(self._queue):
+            self._regulate_reading()
 
     def frame_announced(self, size_bytes: int) -> bool:
         for budget in (self._shared.in_flight, self._shared.arriving):
@@ -86,6 +98,55 @@ class RegulatedConnection(FrameProtocol):
             await self._queue.reach_front(before)
         finally:
             self._handlers.resumed(api_key)
+
+    # Wide requests
+
+    def _reserve_wide(self, size_bytes: int, frame: bytes | memoryview, serve: Callable[[], None]) -> bool:
+        """Reserve memory for the next request, and return whether it may start now.
+
+        If not, reading pauses, and ``serve`` is called once the memory is reserved. Until then, the request is kept
+        only as its frame, and counts as still arriving, so ``request_s_max`` limits the wait.
+        """
+        if self._reserved_bytes:
+            return True
+        wide = self._shared.wide
+        if not wide.is_over:
+            wide.take(size_bytes)
+            self._reserved_bytes = size_bytes
+            return True
+        self.arriving.take(len(frame))
+        self._reading.is_postponed = True
+        self._regulate_reading()
+        wide.when_below(partial(self._grant_wide, size_bytes, serve))
+        return False
+
+    def _grant_wide(self, size_bytes: int, serve: Callable[[], None]) -> None:
+        if not self._is_gone:
+            self._shared.wide.take(size_bytes)
+            self._reserved_bytes = size_bytes
+            self._loop.call_soon(self._serve_postponed, serve)
+
+    def _serve_postponed(self, serve: Callable[[], None]) -> None:
+        if self.is_closed:
+            return
+        self.arriving.give_back()
+        self.presence.pause_ended()
+        serve()
+        self._reading.is_postponed = False
+        if not self._is_gone:
+            self._regulate_reading()
+
+    def _release_wide(self, pending: PendingResponse) -> None:
+        size_bytes, pending.wide_bytes = pending.wide_bytes, 0
+        self._shared.wide.give_back(size_bytes)
+
+    def _release_all_wide(self) -> None:
+        """Give back the memory of a connection that has closed."""
+        size_bytes, self._reserved_bytes = self._reserved_bytes, 0
+        self._shared.wide.give_back(size_bytes)
+        for pending in self._queue:
+            if pending.wide_bytes:
+                self._release_wide(pending)
 
     # Unread responses
 

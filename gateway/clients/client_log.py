@@ -25,7 +25,7 @@ class ClientLog:
         self._errors = LineLimit(clock, lines=_ERROR_LINES)
 
     def refused(self, client: str, message: str, head: RequestHead | None = None, **values: object) -> None:
-        """Log that the gateway is closing a connection because of the client's behaviour."""
+        """Log that the gateway is closing a connection, or rejecting a request, because of the client's behaviour."""
         if self._refusals.allows():
             self._info(self._refusals, client, message, head, values)
 

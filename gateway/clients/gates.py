@@ -4,6 +4,7 @@ Reading pauses while any of these conditions holds:
 
 - The client has too many bytes or requests in flight.
 - A memory budget (for all clients, or for one leader) is exceeded, or the client is over its quota (KIP-219).
+- A wide request is waiting for memory (``gateway.clients.wide_requests``).
 - The client is not reading its responses.
 - An authentication response is pending, because that response determines which request may follow.
 - The connection is about to close.
@@ -34,7 +35,7 @@ class ReadingRule:
     """Decides whether the gateway may read a client connection's next request. For example, reading pauses while the
     client has too many requests in flight."""
 
-    __slots__ = ("_bytes_max", "_holds", "_requests_max", "is_finishing", "is_rejecting", "is_slowed")
+    __slots__ = ("_bytes_max", "_holds", "_requests_max", "is_finishing", "is_postponed", "is_rejecting", "is_slowed")
 
     def __init__(self, limits: GatewayLimits) -> None:
         self._bytes_max = limits.connection_bytes_max
@@ -44,6 +45,8 @@ class ReadingRule:
         """Whether the client's backlog is being given back, which needs neither memory nor its quota."""
         self.is_slowed = False
         """Whether a drain waits for the client's unread requests, which may be behind held ones."""
+        self.is_postponed = False
+        """Whether a wide request is waiting for memory. No later request may overtake it."""
         self.is_finishing = False
         """Whether the connection has stopped reading requests, and will close once its queue is empty."""
 
@@ -57,10 +60,10 @@ class ReadingRule:
 
     def is_full(self, queue: ResponseQueue) -> bool:
         """Return whether the client has too many bytes or requests in flight."""
-        return queue.size_bytes > self._bytes_max or len(queue) >= self._requests_max
+        return queue.size_bytes + queue.waiting_bytes > self._bytes_max or len(queue) >= self._requests_max
 
     def allows(self, queue: ResponseQueue, *, is_writable: bool, is_authenticating: bool) -> bool:
-        if (self._holds and not self.is_rejecting) or self.is_finishing or not is_writable:
+        if (self._holds and not self.is_rejecting) or self.is_finishing or self.is_postponed or not is_writable:
             return False
         has_room = not self.is_full(queue) or (self.is_slowed and self._may_read_ahead(queue))
         return has_room and not (is_authenticating and len(queue))

@@ -29,6 +29,8 @@ class PendingResponse:
         "request_quota",
         "size_bytes",
         "throttled_until_s",
+        "waiting_bytes",
+        "wide_bytes",
     )
 
     def __init__(self, api: Api, head: RequestHead, size_bytes: int, received_s: float) -> None:
@@ -47,12 +49,16 @@ class PendingResponse:
         """If the request exceeded the client's quota, the time until which the connection is not read."""
         self.request_quota: Quota | None = None
         """The quota that counts the request's CPU time, if any."""
+        self.wide_bytes = 0
+        """The request's share of the memory budget for wide requests, until its response is ready."""
+        self.waiting_bytes = 0
+        """The size of the response, if it had to wait for an earlier one."""
 
 
 class ResponseQueue:
     """The pending responses of one connection, in request order."""
 
-    __slots__ = ("_pending", "_waiters", "size_bytes", "taken")
+    __slots__ = ("_pending", "_waiters", "size_bytes", "taken", "waiting_bytes")
 
     def __init__(self) -> None:
         self._pending: deque[PendingResponse] = deque()
@@ -60,6 +66,8 @@ class ResponseQueue:
         """The handlers that wait for the front of the queue, by the position that must reach it."""
         self.size_bytes = 0
         """The total size of the requests in the queue."""
+        self.waiting_bytes = 0
+        """The total size of the responses that wait for earlier ones."""
         self.taken = 0
         """The number of responses that have left the queue."""
 
@@ -72,6 +80,11 @@ class ResponseQueue:
     def add(self, pending: PendingResponse) -> None:
         self._pending.append(pending)
         self.size_bytes += pending.size_bytes
+
+    def note_waiting(self, pending: PendingResponse) -> None:
+        """Count a finished response that waits for an earlier one."""
+        pending.waiting_bytes = sum([len(part) for part in pending.buffers or ()])
+        self.waiting_bytes += pending.waiting_bytes
 
     def oldest(self) -> PendingResponse | None:
         return self._pending[0] if self._pending else None
@@ -91,6 +104,7 @@ class ResponseQueue:
         while self._pending and self._pending[0].buffers is not None:
             first = self._pending.popleft()
             self.size_bytes -= first.size_bytes
+            self.waiting_bytes -= first.waiting_bytes
             ready.append(first)
             self.taken += 1
             if self._waiters and self.taken in self._waiters:
@@ -99,4 +113,4 @@ class ResponseQueue:
 
     def clear(self) -> None:
         self._pending.clear()
-        self.size_bytes = 0
+        self.size_bytes = self.waiting_bytes = 0

@@ -71,6 +71,7 @@ class ClientServer:
             log=ClientLog(log, services.clock),
             in_flight=self.in_flight,
             arriving=self.arriving,
+            wide=Budget(broker.limits.wide_bytes_max),
             turn_queue=TurnQueue(services.clock, CLIENT_TURN_S),
             redirects=redirects,
         )

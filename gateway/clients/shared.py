@@ -28,6 +28,8 @@ class SharedByClients:
     """The memory budget for requests that are waiting for their responses."""
     arriving: Budget
     """The memory budget for large requests that are only partly received."""
+    wide: Budget
+    """The memory budget for serving requests with many entries (``gateway.clients.wide_requests``)."""
     turn_queue: TurnQueue
     redirects: Redirects
     produce_shapes: ProduceShapes = field(default_factory=ProduceShapes)

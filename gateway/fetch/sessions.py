@@ -29,6 +29,10 @@ class FetchSessions:
         self._sessions: dict[int, FetchSession] = {}
         """The sessions by id, least recently used first. The one with id 0 serves the fetches without a session."""
 
+    @property
+    def kept_partitions(self) -> int:
+        return sum([session.subscription.kept_partitions for session in self._sessions.values()])
+
     def outdate(self) -> None:
         """Note that the client may have seen later offsets than those that the sessions remember."""
         for session in self._sessions.values():

@@ -68,6 +68,11 @@ class Subscription:
         self._unrouted: dict[Subscribed, None] = {}
         self._routes_version = context.services.leaders.routes.table.version
 
+    @property
+    def kept_partitions(self) -> int:
+        """The number of partitions that the gateway remembers for the next fetch."""
+        return self._counted
+
     async def update(self, context: FetchContext, request: RawFetch, may_read: Callable[[str], bool]) -> None:
         """Apply a request, and any changes to the routes and ACLs. Raises InvalidError."""
         self._switch_to(context)

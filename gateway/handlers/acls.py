@@ -135,6 +135,8 @@ async def delete_acls(context: RequestContext, request: DeleteAclsRequest) -> De
             deleted = await context.services.controller.delete_acls(filters)
         except RetryError as late:
             error, message = ErrorCode.request_timed_out, str(late)
+        except InvalidError as too_many:
+            error, message = ErrorCode.policy_violation, str(too_many)
         gone = {acl for found in deleted for acl in found}
         await wait_for_routes(context, lambda table: gone.isdisjoint(table.acls))
     return DeleteAclsResponse(

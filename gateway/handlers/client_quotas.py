@@ -10,7 +10,7 @@ from raylog.gateway.context import RequestContext
 from raylog.gateway.handlers.common.topic_creation import wait_for_routes
 from raylog.gateway.registry import handles
 from raylog.model.admin import AdminResult
-from raylog.model.client_quotas import ENTITY_TYPES, IP, ClientQuotas, QuotaAlteration, is_applied, no_such_entity
+from raylog.model.client_quotas import ENTITY_TYPES, IP, ClientQuotas, QuotaAlteration, are_applied, no_such_entity
 from raylog.model.errors import RetryError
 from raylog.protocol.kafka.configs import (
     AlterClientQuotasRequest,
@@ -109,9 +109,7 @@ async def alter_client_quotas(context: RequestContext, request: AlterClientQuota
         results = [AdminResult(error_code=code, error_message=str(error))] * len(alterations)
     if not request.validate_only:
         done = [alteration for alteration, result in zip(alterations, results, strict=True) if not result.error_code]
-        await wait_for_routes(
-            context, lambda table: all(is_applied(table.client_quotas, alteration) for alteration in done)
-        )
+        await wait_for_routes(context, lambda table: are_applied(table.client_quotas, done))
     return AlterClientQuotasResponse(
         throttle_time=NO_THROTTLE,
         entries=tuple(

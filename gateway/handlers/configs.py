@@ -4,7 +4,9 @@ The gateway validates the structure of a request. The controller validates the v
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from functools import cached_property
 from typing import Any, Final
 
 from kio.schema.errors import ErrorCode
@@ -24,7 +26,6 @@ from raylog.model.settings.broker_config import of_broker
 from raylog.model.settings.config_key import DELETE, SET, ConfigEntry, ConfigSource, ResourceType
 from raylog.model.settings.topic_config import topic_name_fault
 from raylog.model.text.urls import redact
-from raylog.protocol.gather import GatherBuffer
 from raylog.protocol.kafka.configs import (
     AlterConfigsRequest,
     AlterConfigsResourceResponse,
@@ -44,7 +45,8 @@ from raylog.protocol.kafka.configs import (
 )
 from raylog.protocol.messages import response_types
 from raylog.protocol.values import NO_THROTTLE, i8
-from raylog.protocol.writer import Written, entity_writer
+from raylog.protocol.varints import uvarint
+from raylog.protocol.writer import TooLargeError, Written, encoded
 
 Resource = tuple[int, str]
 """The resource's type and name, as the client gave them."""
@@ -94,7 +96,7 @@ async def _alter(
     times = Counter(resource for resource, _ in asked)
     results: dict[Resource, _Outcome] = {}
     good: dict[Resource, _Changes] = {}
-    for resource, changes in asked:
+    async for resource, changes in yielding(asked, context.services.clock):
         if times[resource] > 1:
             results[resource] = ErrorCode.invalid_request, "The resource appears more than once in the request."
         elif resource == (ResourceType.TOPIC, ""):
@@ -174,7 +176,7 @@ _ALL: Final = tuple(ResourceType)
 @handles(ListConfigResourcesRequest, 0, 1)
 def list_config_resources(context: RequestContext, request: ListConfigResourcesRequest) -> ListConfigResourcesResponse:
     """ListConfigResources (key 74), versions 0-1: KIP-714 (v0: client metrics subscriptions only), KIP-1142 (v1)."""
-    asked = request.resource_types or _ALL
+    asked = dict.fromkeys(request.resource_types or _ALL)
     is_known = all(kind in _ALL for kind in asked)
     found = [(kind, name) for kind in asked for name in _names(context, kind)] if is_known else []
     return ListConfigResourcesResponse(
@@ -204,65 +206,79 @@ async def describe_configs(context: RequestContext, request: DescribeConfigsRequ
     (``gateway.handlers.common.reports``). A broker's result combines its own settings, the cluster-wide settings, and
     the read-only values of the responding gateway. As in Kafka, an empty or null list of keys requests all keys.
     """
-    topics, resources = _TopicResults(context, request), yielding(request.resources, context.services.clock)
-    results = [topics.encode(each) or await _result(context, request, each) async for each in resources]
+    described, resources = _Descriptions(context, request), yielding(request.resources, context.services.clock)
+    results = [await described.result(each) async for each in resources]
     return DescribeConfigsResponse(throttle_time=NO_THROTTLE, results=tuple(results))
 
 
-class _TopicResults:
-    """Encodes the topics of one DescribeConfigs response. Tools such as MirrorMaker describe thousands of topics at a
+@dataclass(frozen=True)
+class _Settings:
+    """The encoded settings of a resource."""
+
+    by_name: dict[str, bytes]
+
+    @cached_property
+    def whole(self) -> bytes:
+        return b"".join(self.by_name.values())
+
+
+class _Descriptions:
+    """Encodes the results of one DescribeConfigs response. Tools such as MirrorMaker describe thousands of topics at a
     time, most of which have the same settings, so each distinct list of settings is built and encoded only once."""
 
     def __init__(self, context: RequestContext, request: DescribeConfigsRequest) -> None:
         self._context = context
         self._request = request
         self._types = response_types(context.head.api_key, context.head.api_version)
-        self._configs: dict[object, tuple[Any, ...]] = {}
+        self._is_flexible = self._types.DescribeConfigsResult.__flexible__
+        self._settings: dict[Hashable, _Settings] = {}
+        self._encoded: dict[ConfigEntry, bytes] = {}
+        self._bytes_left = context.services.broker.limits.response_bytes_max
 
-    def encode(self, resource: DescribeConfigsResource) -> Any:
-        """Return the encoded result, or None if the resource is not an existing topic."""
-        kind, name, wanted = resource.resource_type, resource.resource_name, resource.configuration_keys
-        topic = self._context.table.topics.get(name) if int(kind) == ResourceType.TOPIC else None
-        if topic is None:
-            return None
-        key = frozenset(topic.configs.items()), wanted
-        if key not in self._configs:
-            self._configs[key] = tuple(
-                _written(self._types.DescribeConfigsResourceResult, _config(self._request, entry))
-                for entry in _entries(self._context, kind, name)
-                if not wanted or entry.name in wanted
-            )
-        result = DescribeConfigsResult(
-            error_code=ErrorCode.none,
-            error_message=None,
-            resource_type=kind,
-            resource_name=name,
-            configs=self._configs[key],
-        )
-        return _written(self._types.DescribeConfigsResult, result)
+    async def result(self, resource: DescribeConfigsResource) -> Any:
+        """Return a resource's result. Raises TooLargeError as soon as the response exceeds its limit."""
+        kind, name = int(resource.resource_type), resource.resource_name
+        if kind in REPORTS:
+            fault, entries = await report(self._context, kind, name)
+            if fault is None:
+                return self._written(kind, name, len(entries), b"".join(map(self._encode, entries)))
+        elif (fault := _resource_fault(self._context, kind, name)) is None:
+            settings, wanted = self._settings_of(kind, name), set(resource.configuration_keys or ())
+            if not wanted:
+                return self._written(kind, name, len(settings.by_name), settings.whole)
+            chosen = [data for key, data in settings.by_name.items() if key in wanted]
+            return self._written(kind, name, len(chosen), b"".join(chosen))
+        return _result(kind, name, fault)
+
+    def _settings_of(self, kind: int, name: str) -> _Settings:
+        own = _own_settings(self._context.table, (kind, name)) or {}
+        broker = broker_named(name) if kind == ResourceType.BROKER and name else None
+        key = kind, broker, frozenset(own.items())
+        if key not in self._settings:
+            by_name = {entry.name: self._encode(entry) for entry in _entries(self._context, kind, name)}
+            self._settings[key] = _Settings(by_name)
+        return self._settings[key]
+
+    def _encode(self, entry: ConfigEntry) -> bytes:
+        if entry not in self._encoded:
+            self._encoded[entry] = encoded(self._types.DescribeConfigsResourceResult, _config(self._request, entry))
+        return self._encoded[entry]
+
+    def _written(self, kind: int, name: str, count: int, configs: bytes) -> Written:
+        """Put ``count`` encoded settings in place of the empty list that ends a result."""
+        self._bytes_left -= len(configs)
+        if self._bytes_left < 0:
+            raise TooLargeError("The DescribeConfigs response is too large.")
+        empty = encoded(self._types.DescribeConfigsResult, _result(kind, name, _DONE))
+        if self._is_flexible:
+            return Written(empty[:-2] + uvarint(count + 1), configs, empty[-1:])
+        return Written(empty[:-4] + count.to_bytes(4), configs, b"")
 
 
-def _written(schema: Any, entity: object) -> Written:
-    buffer = GatherBuffer()
-    entity_writer(schema)(buffer, entity)
-    return Written(buffer.small, b"", b"")  # only records and other byte fields are kept outside ``small``
-
-
-async def _result(
-    context: RequestContext, request: DescribeConfigsRequest, resource: DescribeConfigsResource
-) -> DescribeConfigsResult:
-    kind, name = int(resource.resource_type), resource.resource_name
-    if kind in REPORTS:
-        fault, entries = await report(context, kind, name)
-    elif (fault := _resource_fault(context, kind, name)) is None:
-        wanted = resource.configuration_keys
-        entries = [entry for entry in _entries(context, kind, name) if not wanted or entry.name in wanted]
-    else:
-        entries = []
-    code, message = fault or _DONE
-    configs = tuple(_config(request, entry) for entry in entries)
+def _result(kind: int, name: str, outcome: _Outcome) -> DescribeConfigsResult:
+    code, message = outcome
     return DescribeConfigsResult(
-        error_code=code, error_message=message, resource_type=i8(kind), resource_name=name, configs=configs
+        error_code=code, error_message=message, resource_type=i8(kind), resource_name=name, configs=()
     )
 
 

@@ -12,6 +12,7 @@ from raylog.gateway.context import RequestContext
 from raylog.gateway.registry import CloseConnection, handles
 from raylog.model.acls import Resource
 from raylog.model.routing import TopicRoute
+from raylog.model.runtime.clock import yielding
 from raylog.model.settings.topic_config import topic_name_fault
 from raylog.protocol.kafka.topics import (
     Cursor,
@@ -43,7 +44,7 @@ async def describe_topic_partitions(
     left = max(1, min(_PARTITIONS_MAX, request.response_partition_limit))
     topics: list[DescribeTopicPartitionsResponseTopic] = []
     cursor = None
-    for name in sorted(asked):
+    async for name in yielding(sorted(asked), context.services.clock):
         if name < first_name:
             continue
         if left == 0:

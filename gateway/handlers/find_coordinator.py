@@ -18,6 +18,7 @@ from raylog.gateway.context import RequestContext
 from raylog.gateway.handlers.common.topic_creation import create_topics
 from raylog.gateway.registry import handles
 from raylog.model.routing import GroupsTopic, TransactionsTopic
+from raylog.model.runtime.clock import yielding
 from raylog.protocol.kafka.groups import Coordinator, FindCoordinatorRequest, FindCoordinatorResponse
 from raylog.protocol.refusals import refusal
 from raylog.protocol.values import NO_THROTTLE, broker_id, i32
@@ -32,7 +33,10 @@ async def find_coordinator(context: RequestContext, request: FindCoordinatorRequ
     # librdkafka sends InitProducerId on a dedicated coordinator connection, but Metadata on this one.
     context.client.has_producer_id |= request.key_type == _TRANSACTION
     zone = await context.client_zone()
-    found = [await _find(context, request.key_type, key, zone) for key in request.coordinator_keys]
+    if request.key_type == _TRANSACTION and request.coordinator_keys and TransactionsTopic not in context.table.topics:
+        await create_topics(context, [TransactionsTopic])
+    keys = yielding(request.coordinator_keys, context.services.clock)
+    found = [await _find(context, request.key_type, key, zone) async for key in keys]
     return FindCoordinatorResponse(throttle_time=NO_THROTTLE, coordinators=tuple(found))
 
 
@@ -42,8 +46,6 @@ async def _find(context: RequestContext, key_type: int, key: str, zone: str | No
         return refusal(
             Coordinator, key, ErrorCode.invalid_request, f"The coordinator key type {key_type} is not supported."
         )
-    if coordinators == TransactionsTopic and coordinators not in context.table.topics:
-        await create_topics(context, [coordinators])
     error, leader_id = context.router.coordinator_leader(key, coordinators)
     if error is ErrorCode.none and not context.shown_routes.redirects_clients(leader_id):
         is_there = await context.router.is_reachable(leader_id)

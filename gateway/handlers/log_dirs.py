@@ -1,13 +1,17 @@
 """DescribeLogDirs and AlterReplicaLogDirs. The only log dir is the bucket."""
 
+from dataclasses import replace
 from typing import Final
 
 from kio.schema.errors import ErrorCode
 
+from raylog.coordination.effects import Place, by_topic
 from raylog.gateway.broker.cluster_view import broker_of, partition_view
 from raylog.gateway.context import RequestContext
 from raylog.gateway.registry import handles
 from raylog.model.errors import RetryError, StaleRouteError
+from raylog.model.ids import LeaderId
+from raylog.model.runtime.tasks import gather
 from raylog.protocol.kafka.cluster import (
     AlterReplicaLogDirPartitionResult,
     AlterReplicaLogDirsRequest,
@@ -19,6 +23,7 @@ from raylog.protocol.kafka.cluster import (
     DescribeLogDirsResult,
     DescribeLogDirsTopic,
 )
+from raylog.protocol.refusals import item_type
 from raylog.protocol.values import NO_THROTTLE, i32, topic_name
 
 _TIMEOUT_S: Final = 10.0
@@ -34,23 +39,45 @@ async def describe_log_dirs(context: RequestContext, request: DescribeLogDirsReq
     processes. If one does not respond, its partitions are omitted. The directory is listed regardless, because Java's
     admin client takes a response without one for a denial.
     """
-    by_topic: dict[str, list[DescribeLogDirsPartition]] = {}
+    found: dict[str, list[DescribeLogDirsPartition]] = {}
     for response in await _ask_leaders(context, request):
         for topic in (topic for result in response.results for topic in result.topics):
             if own := [part for part in topic.partitions if _is_own(context, topic.name, part.partition_index)]:
-                by_topic.setdefault(topic.name, []).extend(own)
-    topics = tuple(DescribeLogDirsTopic(name=topic_name(name), partitions=tuple(own)) for name, own in by_topic.items())
+                found.setdefault(topic.name, []).extend(own)
+    topics = tuple(DescribeLogDirsTopic(name=topic_name(name), partitions=tuple(own)) for name, own in found.items())
     bucket = DescribeLogDirsResult(error_code=ErrorCode.none, log_dir=context.services.store.url, topics=topics)
     return DescribeLogDirsResponse(throttle_time=NO_THROTTLE, error_code=ErrorCode.none, results=(bucket,))
 
 
 async def _ask_leaders(context: RequestContext, request: DescribeLogDirsRequest) -> list[DescribeLogDirsResponse]:
-    """Send DescribeLogDirs to every leader process that has partitions, and return the available ones' responses."""
-    topics, version = context.table.topics.values(), context.head.api_version
-    responses = await context.router.send_all(
-        request, topics, client_id=context.client_id, timeout_s=_TIMEOUT_S, version=version
-    )
-    return [response for _, response in responses if not isinstance(response, StaleRouteError | RetryError)]
+    """Ask each leader process for its share of the partitions, and return the available ones' responses."""
+    router, client_id, version = context.router, context.client_id, context.head.api_version
+    if request.topics is None:
+        responses = await router.send_all(
+            request, context.table.topics.values(), timeout_s=_TIMEOUT_S, client_id=client_id, version=version
+        )
+        return [response for _, response in responses if not isinstance(response, StaleRouteError | RetryError)]
+    # As in Kafka, a repeated partition is described once.
+    places = dict.fromkeys(Place(topic.topic, number) for topic in request.topics for number in topic.partitions)
+
+    async def ask(leader_id: LeaderId, own: list[Place]) -> list[DescribeLogDirsResponse]:
+        kind = item_type(DescribeLogDirsRequest, "topics")
+        topics = tuple(kind(topic=name, partitions=tuple(numbers)) for name, numbers in by_topic(own).items())
+        try:
+            return [
+                await router.send(
+                    leader_id,
+                    replace(request, topics=topics),
+                    timeout_s=_TIMEOUT_S,
+                    client_id=client_id,
+                    version=version,
+                )
+            ]
+        except StaleRouteError, RetryError:
+            return []
+
+    asked = (ask(leader, own) for leader, own in router.leaders_of(places) if not isinstance(leader, ErrorCode))
+    return [response for found in await gather(*asked) for response in found]
 
 
 def _is_own(context: RequestContext, name: str, partition: int) -> bool:

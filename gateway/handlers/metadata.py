@@ -45,8 +45,8 @@ from raylog.protocol.wire import encode_response
 @handles(MetadataRequest, 0, 13)
 async def metadata(context: RequestContext, request: MetadataRequest) -> MetadataResponse | bytes:
     # The id takes precedence over the name: with an id, Java's admin client sends an empty name, not null.
-    ids = [topic.topic_id for topic in request.topics or () if topic.topic_id]
-    # As in Kafka, a duplicate name appears only once in the response.
+    # As in Kafka, a duplicate id or name appears only once in the response.
+    ids = list(dict.fromkeys(topic.topic_id for topic in request.topics or () if topic.topic_id))
     names = list(dict.fromkeys(str(t.name) for t in request.topics or () if t.name is not None and not t.topic_id))
     errors = await _create_missing(context, names, may_create=request.allow_auto_topic_creation)
     await context.client.responses_sent(context.head.api_key, before=context.position)
@@ -161,7 +161,8 @@ async def _create_missing(context: RequestContext, names: Sequence[str], *, may_
     missing = [name for name in names if name not in context.table.topics and name not in errors]
     # A topic that still existed when the request was authorized has not been checked for CREATE permission.
     missing = [name for name in missing if context.may_create(name)]
-    if missing and may_create and context.routes.index.config.auto_create_topics_enable:
+    is_within_limit = 0 < len(missing) <= context.services.broker.limits.request_changes_max
+    if is_within_limit and may_create and context.routes.index.config.auto_create_topics_enable:
         errors |= await create_topics(context, missing, mutation_quota(context, is_strict=True))
     return errors
 

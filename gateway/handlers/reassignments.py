@@ -14,6 +14,7 @@ from raylog.model.admin import Move, MoveResult
 from raylog.model.errors import RetryError
 from raylog.model.ids import BROKER_ID_NONE, LEADER_REPLICAS, LeaderId
 from raylog.model.routing import TopicRoute
+from raylog.model.settings.topic_config import TOPIC_NAME_LENGTH_MAX
 from raylog.protocol.kafka.topics import (
     AlterPartitionReassignmentsRequest,
     AlterPartitionReassignmentsResponse,
@@ -54,7 +55,8 @@ async def alter_partition_reassignments(
         for name, number, replicas in asked
         if (fault := _fault(context, name, number, replicas, may_change_factor=may_change_factor)) is not None
     }
-    moves = [_move(context, *one) for one in asked if one[:2] not in results]
+    latest = {one[:2]: one for one in asked}  # each repetition could start a dedicated leader process
+    moves = [_move(context, *one) for place, one in latest.items() if place not in results]
     response = partial(
         response_with, AlterPartitionReassignmentsResponse, allow_replication_factor_change=may_change_factor
     )
@@ -213,7 +215,7 @@ async def elect_leaders(context: RequestContext, request: ElectLeadersRequest) -
 def _outcome(context: RequestContext, name: str, number: int, kind: int) -> tuple[ErrorCode, str]:
     topic = context.table.topics.get(name)
     if topic is None:
-        return ErrorCode.unknown_topic_or_partition, f"No such topic as {name}"
+        return ErrorCode.unknown_topic_or_partition, f"No such topic as {name[:TOPIC_NAME_LENGTH_MAX]}"
     error, leader_id = context.router.leader_of(topic, number)
     if error is ErrorCode.unknown_topic_or_partition:
         return error, f"No such partition as {name}-{number}"

@@ -1,6 +1,7 @@
 """DescribeUserScramCredentials and AlterUserScramCredentials."""
 
 import hashlib
+from collections import Counter
 from typing import Final
 
 from kio.schema.errors import ErrorCode
@@ -38,11 +39,11 @@ def describe_user_scram_credentials(
     """DescribeUserScramCredentials (key 50), version 0: KIP-554. Lists users and mechanisms, but no password data."""
     credentials = context.table.scram_credentials
     everybody = dict.fromkeys(user for user, _ in credentials)
-    asked = [user.name for user in request.users] if request.users else list(everybody)
+    asked = Counter([user.name for user in request.users] if request.users else list(everybody))
 
     def result(user: str) -> DescribeUserScramCredentialsResult:
         error, message = ErrorCode.none, None
-        if asked.count(user) > 1:
+        if asked[user] > 1:
             error, message = ErrorCode.duplicate_resource, "The user appears more than once in the request."
         elif user not in everybody:
             error, message = ErrorCode.resource_not_found, f"There is no user '{user}'."
@@ -59,7 +60,7 @@ def describe_user_scram_credentials(
         throttle_time=NO_THROTTLE,
         error_code=ErrorCode.none,
         error_message=None,
-        results=tuple(result(user) for user in dict.fromkeys(asked)),
+        results=tuple(result(user) for user in asked),
     )
 
 

@@ -5,8 +5,8 @@ Each response waits until this gateway's routing table reflects the change, so t
 
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from functools import partial
-from typing import Final
+from functools import cache, partial
+from typing import Any, Final
 
 from kio.schema.errors import ErrorCode
 
@@ -17,6 +17,7 @@ from raylog.gateway.registry import handles
 from raylog.model.admin import LEADER_WAIT_MS_MAX, NewTopic, TopicResult, TopicSelector
 from raylog.model.errors import RetryError
 from raylog.model.ids import TopicId
+from raylog.model.runtime.clock import yielding
 from raylog.model.settings import broker_config, topic_config
 from raylog.protocol.kafka.topics import (
     CreatableTopic,
@@ -32,7 +33,9 @@ from raylog.protocol.kafka.topics import (
     DeleteTopicsResponse,
 )
 from raylog.protocol.values import NO_THROTTLE, i8, i16, i32, to_ms, topic_name
+from raylog.protocol.writer import written
 
+_Overrides = frozenset[tuple[str, str]]
 _REPEATED: Final = "The topic appears more than once in the request."
 _STRICT_SINCE: Final = {19: 6, 20: 5, 37: 3}
 """The first version of each API whose clients know THROTTLING_QUOTA_EXCEEDED (KIP-599)."""
@@ -61,7 +64,9 @@ async def create_topics(context: RequestContext, request: CreateTopicsRequest) -
     results += await _create_and_wait(context, request, create, {topic.name: None for topic in new})
     order = {topic.name: place for place, topic in enumerate(request.topics)}
     results.sort(key=lambda result: order.get(topic_name(result.name), len(order)))
-    return CreateTopicsResponse(throttle_time=NO_THROTTLE, topics=tuple(_result(context, result) for result in results))
+    configs_of = cache(partial(_configs, context))  # most topics of a request have the same settings
+    topics = [_result(result, configs_of) async for result in yielding(results, context.services.clock)]
+    return CreateTopicsResponse(throttle_time=NO_THROTTLE, topics=tuple(topics))
 
 
 def _new_topic(context: RequestContext, topic: CreatableTopic) -> NewTopic:
@@ -124,7 +129,7 @@ def _refused(name: str, code: ErrorCode, message: str, topic_id: TopicId | None 
     return TopicResult(name=name, topic_id=topic_id, error_code=code, error_message=message)
 
 
-def _result(context: RequestContext, result: TopicResult) -> CreatableTopicResult:
+def _result(result: TopicResult, configs_of: Callable[[_Overrides], tuple[Any, ...]]) -> CreatableTopicResult:
     is_made = result.error_code == ErrorCode.none
     return CreatableTopicResult(
         name=topic_name(result.name),
@@ -133,23 +138,24 @@ def _result(context: RequestContext, result: TopicResult) -> CreatableTopicResul
         error_message=result.error_message,
         num_partitions=i32(result.partitions if is_made else -1),
         replication_factor=i16(result.replication_factor if is_made else -1),
-        configs=_configs(context, result) if is_made else (),
+        configs=configs_of(frozenset(result.configs.items())) if is_made else (),
     )
 
 
-def _configs(context: RequestContext, result: TopicResult) -> tuple[CreatableTopicConfigs, ...]:
-    return tuple(
+def _configs(context: RequestContext, overrides: _Overrides) -> tuple[Any, ...]:
+    """Encode a new topic's settings, whose format is the same in all versions that have them."""
+    own, table = dict(overrides), context.table
+    configs = (
         CreatableTopicConfigs(
             name=entry.name,
-            value=result.configs.get(entry.name, entry.value),  # Kafka echoes overrides unparsed
+            value=own.get(entry.name, entry.value),  # Kafka echoes overrides unparsed
             read_only=entry.read_only,
             config_source=i8(entry.source),
             is_sensitive=False,
         )
-        for entry in topic_config.describe(
-            result.configs, context.table.dynamic_broker_configs, context.table.static_broker_configs
-        )
+        for entry in topic_config.describe(own, table.dynamic_broker_configs, table.static_broker_configs)
     )
+    return tuple(written(CreatableTopicConfigs, config) for config in configs)
 
 
 @handles(

@@ -4,6 +4,7 @@ Most forward the request to a transaction coordinator. DescribeProducers and Wri
 leaders, which hold the producer state.
 """
 
+from collections import Counter
 from dataclasses import replace
 from typing import Any, Final
 
@@ -35,7 +36,7 @@ from raylog.model.ids import LeaderId
 from raylog.model.links import LINK
 from raylog.model.routing import GroupsTopic, TopicRoute, TransactionsTopic
 from raylog.model.runtime.tasks import gather
-from raylog.model.text.patterns import compiled
+from raylog.model.text.patterns import client_pattern
 from raylog.protocol.internal.coordination import start_time_for_client
 from raylog.protocol.kafka.transactions import (
     AddOffsetsToTxnRequest,
@@ -68,6 +69,7 @@ from raylog.protocol.kafka.transactions import (
 )
 from raylog.protocol.refusals import refused, response_with
 from raylog.protocol.values import NO_THROTTLE, i32, topic_name
+from raylog.protocol.writer import written
 
 _RESPONSE_S_MAX: Final = 30.0
 
@@ -209,7 +211,7 @@ async def list_transactions(context: RequestContext, request: ListTransactionsRe
     unknown: set[str] = set()
     code = ErrorCode.none
     try:
-        is_wanted = compiled(request.transactional_id_pattern or ".*").fullmatch
+        is_wanted = client_pattern(request.transactional_id_pattern or ".*").fullmatch
     except InvalidError:
         return response_with(ListTransactionsResponse, ErrorCode.invalid_regular_expression)
     for response in await ask_all_coordinators(context, request, TransactionsTopic):
@@ -235,7 +237,11 @@ async def describe_producers(context: RequestContext, request: DescribeProducers
     places = sorted({Place(topic.name, index) for topic in request.topics for index in topic.partition_indexes})
     by_leader = context.router.leaders_of(places)
     received = await gather(*(_producers(context, leader_id, own) for leader_id, own in by_leader))
-    found = {place: described for responses in received for place, described in responses.items()}
+    found: dict[tuple[str, int], Any] = {place: each for responses in received for place, each in responses.items()}
+    asked = Counter((str(topic.name), int(index)) for topic in request.topics for index in topic.partition_indexes)
+    for place, times in asked.items():
+        if times > 1 and not found[place].error_code:  # it may have 100,000 producers, so encode it only once
+            found[place] = written(PartitionResponse, found[place])
     return DescribeProducersResponse(
         throttle_time=NO_THROTTLE,
         topics=tuple(

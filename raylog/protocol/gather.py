@@ -117,9 +117,11 @@ class GatherBuffer:
     """Accumulates a message as a list of buffers. The list may refer to the buffers that were written, so they must not
     change until it has been sent."""
 
-    __slots__ = ("_done", "_done_bytes", "small")
+    __slots__ = ("_done", "_done_bytes", "bytes_max", "small")
 
-    def __init__(self) -> None:
+    def __init__(self, bytes_max: int = 0) -> None:
+        self.bytes_max = bytes_max
+        """The size above which ``raylog.protocol.writer`` stops encoding, or 0 if there is no limit."""
         self.small = bytearray()
         """The current buffer for small values. It is replaced after each buffer that is passed on without a copy."""
         self._done: list[Part] = []

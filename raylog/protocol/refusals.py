@@ -88,11 +88,29 @@ def refused(request: Any, code: ErrorCode, message: str | None = None, **others:
 def refusal[R](entity_type: type[R], asked: Any, code: ErrorCode, message: str | None = None) -> R:
     """Build the error entry in a response for one requested item (``asked``), such as a topic or partition. If
     ``message`` is None, the error code's default message is used, if it has one."""
-    values = _values(entity_type, code, message) | _refusals(entity_type, asked, code, message)
-    for field in _fields(cast(Any, entity_type)):
-        if field.items is None:
-            values[field.name] = _named(field, asked, values[field.name])
+    blank, named, has_lists = _entry_plan(cast(Any, entity_type), code)
+    values = blank | _refusals(entity_type, asked, code, message) if has_lists else blank.copy()
+    if message is not None and "error_message" in values:
+        values["error_message"] = message
+    for field in named:
+        values[field.name] = _named(field, asked, values[field.name])
     return entity_type(**values)
+
+
+@cache
+def _entry_plan(entity_type: Any, code: ErrorCode) -> tuple[dict[str, Any], tuple[_Field, ...], bool]:
+    """Return an error entry's placeholder values, its identifying fields, and whether it has nested entries. A request
+    may need 250,000 such entries."""
+    own, names = _fields(entity_type), {*_NAMES, *_NAMED_BY_TEXT, *_NAMED_BY_NUMBER}
+    named = tuple(field for field in own if field.items is None and field.name in names)
+    return _values(entity_type, code), named, bool(_error_lists(entity_type))
+
+
+@cache
+def _error_lists(entity_type: Any) -> tuple[_Field, ...]:
+    """Return the array fields that ``_refusals`` fills."""
+    has_code = any(field.is_code for field in _fields(entity_type))
+    return tuple(each for each in _fields(entity_type) if each.items and (each.name in _NAMES or not has_code))
 
 
 def _refusals(entity_type: Any, asked: Any, code: ErrorCode, message: str | None) -> dict[str, Any]:
@@ -104,12 +122,10 @@ def _refusals(entity_type: Any, asked: Any, code: ErrorCode, message: str | None
     If ``entity_type`` has an error code of its own, per-item errors are not needed. Only arrays that identify the
     resource, such as a quota's entity, are then filled.
     """
-    has_code = any(field.is_code for field in _fields(entity_type))
     items = {}
-    for field in _fields(entity_type):
-        if field.items is not None and (field.name in _NAMES or not has_code):
-            parts = getattr(asked, field.name, ()) if field.name in _NAMES else _parts(asked)
-            items[field.name] = tuple([refusal(field.items, part, code, message) for part in parts])
+    for field in _error_lists(entity_type):
+        parts = getattr(asked, field.name, ()) if field.name in _NAMES else _parts(asked)
+        items[field.name] = tuple([refusal(field.items, part, code, message) for part in parts])
     return items
 
 
@@ -162,8 +178,10 @@ def _named(field: _Field, asked: Any, otherwise: Any) -> Any:
     if isinstance(asked, str | int):
         names = _NAMED_BY_TEXT if isinstance(asked, str) else _NAMED_BY_NUMBER
         return asked if field.name in names else otherwise
-    found = (getattr(asked, name) for name in _NAMES.get(field.name, ()) if hasattr(asked, name))
-    return next(found, otherwise)
+    for name in _NAMES.get(field.name, ()):
+        if hasattr(asked, name):
+            return getattr(asked, name)
+    return otherwise
 
 
 def _parts(asked: Any) -> tuple[Any, ...]:

@@ -167,15 +167,18 @@ def encode_request(
     return cast(list[Buffer], _framed(head + name + tags, codec.schema, request))  # requests have no file ranges
 
 
-def encode_response(correlation_id: int, response: Payload, version: int | None = None) -> list[Part]:
+def encode_response(
+    correlation_id: int, response: Payload, version: int | None = None, bytes_max: int = 0
+) -> list[Part]:
     """Encode a response as buffers and file ranges to send, without copying its records. ``version`` is the API version
-    to write, and defaults to that of the response's class."""
+    to write, and defaults to that of the response's class. Raises TooLargeError above ``bytes_max``, if it is set."""
     api_key, own = response.__api_key__, response.__version__
     version = own if version is None else version
     codec = _response_codec(api_key, version)
     if version != own:
         response = _in_form(_response_form(api_key, version), response)
-    return _framed(_I32.pack(correlation_id) + (b"\0" if codec.is_flexible else b""), codec.schema, response)
+    head = _I32.pack(correlation_id) + (b"\0" if codec.is_flexible else b"")
+    return _framed(head, codec.schema, response, bytes_max)
 
 
 def with_header(api_key: int, api_version: int, body: Buffer, client_id: str, correlation_id: int) -> list[Buffer]:
@@ -317,8 +320,8 @@ def _decoded(codec: _Codec, frame: Buffer, position: int) -> Payload:
     return entity
 
 
-def _framed(head: bytes, schema: type[Payload], entity: Payload) -> list[Part]:
-    gathered = GatherBuffer()
+def _framed(head: bytes, schema: type[Payload], entity: Payload, bytes_max: int = 0) -> list[Part]:
+    gathered = GatherBuffer(bytes_max)
     first = gathered.small
     first += _SIZE_PLACE
     first += head

@@ -15,10 +15,15 @@ from typing import Any, Final
 
 from kio.static.protocol import Entity
 
+from raylog.model.errors import InvalidError
 from raylog.model.runtime.buffers import Buffer
 from raylog.protocol.gather import GatherBuffer, RecordsParts, in_memory
 from raylog.protocol.schema import NUMBERS, FieldShape, shapes
 from raylog.protocol.varints import append_uvarint
+
+
+class TooLargeError(InvalidError):
+    """Raised as soon as a message that is being built exceeds its size limit."""
 
 
 class Written:
@@ -85,6 +90,18 @@ def entity_writer(schema: type[Entity]) -> Write:
             step(buffer, entity)
 
     return write
+
+
+def encoded(schema: Any, entity: object) -> bytes:
+    """Encode one structure in the format of ``schema``."""
+    buffer = GatherBuffer()
+    entity_writer(schema)(buffer, entity)
+    return b"".join(in_memory(buffer.finish()))
+
+
+def written(schema: Any, entity: object) -> Any:
+    """Encode an array element without errors in advance. A large one is not copied, however often it appears."""
+    return Written(b"", encoded(schema, entity), b"")
 
 
 def _flush_run(run: list[FieldShape], steps: list[Write]) -> None:
@@ -154,6 +171,8 @@ def _entity_or_written(write: Write) -> Write:
             buffer.small += value.end
         else:
             write(buffer, value)
+        if buffer.bytes_max and len(buffer) > buffer.bytes_max:
+            raise TooLargeError(f"The message has more than {buffer.bytes_max} bytes.")
 
     return write_either
 

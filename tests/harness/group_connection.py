@@ -40,7 +40,9 @@ class Connection:
         self._socket.close()
 
     def send(self, api_key: int, version: int, name: str, /, **values: Any) -> None:
-        request = make(getattr(request_types(api_key, version), f"{name}Request"), values)
+        self.send_request(make(getattr(request_types(api_key, version), f"{name}Request"), values))
+
+    def send_request(self, request: Any) -> None:
         for buffer in encode_request(request, correlation_id=next(self._ids), client_id=self._client_id):
             self._socket.sendall(buffer)
 

@@ -15,6 +15,7 @@ import asyncio
 from collections.abc import Awaitable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import batched
 from typing import Any, Final, Protocol
 
 from kio.schema.errors import ErrorCode
@@ -41,6 +42,9 @@ REBALANCE_S_MAX: Final = 330.0
 """The timeout of SyncGroup, which waits for another client. It is longer than the default of max.poll.interval.ms."""
 UNANSWERED: Final = (StaleRouteError, RetryError)
 """The errors raised when a coordinator does not respond."""
+_UNAVAILABLE: Final = ErrorCode.coordinator_not_available
+_STEP_NAMES: Final = 1_000
+"""The number of one request's groups or transactional ids that are in flight at a time."""
 _OLD_SUCCESSES: Final[Mapping[tuple[int, int], bytes]] = {
     (Api.HEARTBEAT, version): bytes(4 + (4 if version else 0) + 2) for version in range(Api.HEARTBEAT.version)
 }
@@ -210,10 +214,27 @@ async def ask_each[Name: str](
 ) -> list[Any]:
     """Send each request to the coordinator of its group or transactional id, and return the responses in order.
 
-    A request whose coordinator does not respond gets an error response.
+    A request whose coordinator does not respond gets an error response. Requests are sent in steps, because all clients
+    share the connections to the leaders. A leader that has timed out is not asked in later steps.
     """
-    asked = [ask(context, name, request, coordinators=coordinators) for name, request in requests.items()]
-    return [await _or_refusal(request, response) for request, response in zip(requests.values(), asked, strict=True)]
+    responses: list[Any] = []
+    silent: set[LeaderId] = set()
+    for step in batched(requests.items(), _STEP_NAMES, strict=False):
+        leaders = [context.router.coordinator_leader(name, coordinators)[1] for name, _ in step]
+        asked = [
+            None if leader_id in silent else ask(context, name, request, coordinators=coordinators)
+            for leader_id, (name, request) in zip(leaders, step, strict=True)
+        ]
+        for leader_id, (_, request), response in zip(leaders, step, asked, strict=True):
+            try:
+                responses.append(_refusal(request, _UNAVAILABLE) if response is None else await response)
+            except UNANSWERED as error:
+                if coordinator_code(error) is _UNAVAILABLE:
+                    silent.add(leader_id)
+                responses.append(_refusal(request, coordinator_code(error)))
+        if len(responses) < len(requests):
+            await context.services.clock.sleep(0)
+    return responses
 
 
 async def ask_in_order(context: RequestContext, name: str, requests: Sequence[Payload], retention_ms: int) -> list[Any]:
@@ -239,8 +260,11 @@ async def _or_refusal(request: Payload, response: Awaitable[Any]) -> Any:
     try:
         return await response
     except UNANSWERED as error:
-        code = coordinator_code(error)
-        return refused(request, code, f"The coordinator did not respond: {code.name}.")
+        return _refusal(request, coordinator_code(error))
+
+
+def _refusal(request: Payload, code: ErrorCode) -> Any:
+    return refused(request, code, f"The coordinator did not respond: {code.name}.")
 
 
 async def ask_all_coordinators(context: RequestContext, request: Payload, coordinators: str = GroupsTopic) -> list[Any]:

@@ -243,16 +243,21 @@ class ClassicGroup(Group):
             return bool(protocol_type) and bool(protocols)
         if self.protocol_type != protocol_type:
             return False
-        return any(all(member.supports(name) for member in self.members.values()) for name, _ in protocols)
+        return bool(self._common_protocols(protocols))
+
+    def _common_protocols(self, protocols: Protocols) -> set[str]:
+        """Return the names of those of the protocols that all members support."""
+        names = {name for name, _ in protocols}
+        for member in self.members.values():
+            names.intersection_update([name for name, _ in member.protocols])
+        return names
 
     def select_protocol(self) -> str:
         """Choose the group's protocol (assignment strategy) from those that all members support. Each member votes for
         the one that it prefers, and the preference of the member that joined first breaks a tie."""
         first = next(iter(self.members.values()))
-        candidates = [
-            name for name, _ in first.protocols if all(member.supports(name) for member in self.members.values())
-        ]
-        votes = dict.fromkeys(candidates, 0)
+        common = self._common_protocols(first.protocols)
+        votes = {name: 0 for name, _ in first.protocols if name in common}
         for member in self.members.values():
             choice = next((name for name, _ in member.protocols if name in votes), None)
             assert choice is not None, f"group {self.group_id} has no protocol that all its members support"

@@ -32,7 +32,7 @@ from raylog.coordination.settings import GroupSettings
 from raylog.model.errors import InvalidError
 from raylog.model.ids import TopicId
 from raylog.model.settings import group_config
-from raylog.model.text.patterns import compiled
+from raylog.model.text.patterns import client_pattern
 from raylog.protocol.kafka.consumer_groups import (
     AssignedPartitions,
     AssignedTopics,
@@ -85,12 +85,12 @@ def assigned_topics(assigned: Assignment) -> Any:
 def partitions_in(topics: Iterable[OwnedPartitions | AssignedPartitions]) -> Assignment:
     """Convert the topic list of a heartbeat request or response to sets of partition numbers by topic id, omitting
     topics without partitions."""
-    found: dict[TopicId, frozenset[int]] = {}
+    found: dict[TopicId, list[int]] = {}
     for topic in topics:
         if topic.partitions:
             topic_id = TopicId(topic.topic_id)  # type: ignore[arg-type]
-            found[topic_id] = found.get(topic_id, frozenset()) | frozenset(topic.partitions)
-    return found
+            found.setdefault(topic_id, []).extend(topic.partitions)
+    return {topic_id: frozenset(numbers) for topic_id, numbers in found.items()}
 
 
 def described(collector: EffectCollector, group: ConsumerGroup, _event: object) -> ConsumerGroupDescribeResponse:
@@ -157,7 +157,7 @@ def check(event: HeartbeatEvent, settings: GroupSettings) -> None:
         raise Refused(ErrorCode.unsupported_assignor, message)
     if request.subscribed_topic_regex:
         try:
-            compiled(request.subscribed_topic_regex)
+            client_pattern(request.subscribed_topic_regex)
         except InvalidError as error:
             raise Refused(ErrorCode.invalid_regular_expression, str(error)) from None
 

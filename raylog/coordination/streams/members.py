@@ -43,7 +43,7 @@ FIELDS: Final = {Role.ACTIVE: "active_tasks", Role.STANDBY: "standby_tasks", Rol
 def tasks_in(message: Any) -> Tasks | None:
     """Return the active, standby and warm-up tasks listed in a heartbeat request or response. Return None if any of the
     three lists is null, which means that the tasks are unchanged."""
-    found: dict[Duty, frozenset[int]] = {}
+    found: dict[Duty, list[int]] = {}
     for role, name in FIELDS.items():
         reported = getattr(message, name)
         if reported is None:
@@ -51,8 +51,8 @@ def tasks_in(message: Any) -> Tasks | None:
         for one in reported:
             if one.partitions:
                 duty = Duty(role, one.subtopology_id)  # a subtopology may be listed more than once
-                found[duty] = found.get(duty, frozenset()).union(one.partitions)
-    return found
+                found.setdefault(duty, []).extend(one.partitions)
+    return {duty: frozenset(numbers) for duty, numbers in found.items()}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -93,6 +93,12 @@ class Status(NamedTuple):
 
 
 _SHOWN_MAX = 3
+_VISITS_MAX = 1_000_000
+"""How many topics may be visited to derive partition counts. A chain of 1,000 subtopologies in the worst order needs
+this many."""
+_TASK_INPUTS_MAX = 500_000
+"""The maximum number of tasks, each counted once for every topic that it reads. Many subtopologies may read the same
+topic, so the cluster's partitions do not bound their tasks."""
 
 Sizes = Mapping[str, int]
 """Partition counts by topic name."""
@@ -125,6 +131,7 @@ def plan(topology: Topology, sizes: Sizes) -> Plan:
         for part in topology.subtopologies:
             _copartition(part, sizes, decided)
         tasks = {part.subtopology_id: _width(part, sizes, decided) for part in topology.subtopologies}
+        _check_tasks(topology, tasks)
         for part in topology.subtopologies:
             decided |= dict.fromkeys([topic.name for topic in part.state_changelog_topics], tasks[part.subtopology_id])
         internal: dict[str, TopicInfo] = {
@@ -153,17 +160,22 @@ def repartition_sizes(topology: Topology, sizes: Sizes) -> dict[str, int]:
     decided: dict[str, int] = {
         topic.name: topic.partitions for part in parts for topic in part.repartition_source_topics if topic.partitions
     }
-    waiting = [(part, sink) for part in parts for sink in part.repartition_sink_topics]
+    waiting = [(part, part.repartition_sink_topics) for part in parts if part.repartition_sink_topics]
+    visits = 0
     while waiting:
-        still = []
-        for part, sink in waiting:
+        still, count = [], sum(len(sinks) for _, sinks in waiting)
+        visits += count + sum(len(inputs(part)) for part, _ in waiting)
+        if visits > _VISITS_MAX:
+            raise InvalidError("The topology's chains of repartition topics are too long.")
+        for part, sinks in waiting:
             known = [decided.get(topic.name, 0) for topic in part.repartition_source_topics]
             width = max([*known, *(sizes[name] for name in part.source_topics)], default=0)
-            if sink not in decided and not width:
-                still.append((part, sink))
-            elif sink not in decided:
-                decided[sink] = width
-        if len(still) == len(waiting):
+            undecided = tuple([sink for sink in sinks if sink not in decided])
+            if width:
+                decided |= dict.fromkeys(undecided, width)
+            elif undecided:
+                still.append((part, undecided))
+        if sum(len(sinks) for _, sinks in still) == count:
             raise InvalidError(
                 "Failed to compute number of partitions for all repartition topics. There may be loops in the "
                 "topology that cannot be resolved."
@@ -199,6 +211,12 @@ def _copartition(part: Subtopology, sizes: Sizes, decided: dict[str, int]) -> No
 
 def _width(part: Subtopology, sizes: Sizes, decided: Sizes) -> int:
     return max([sizes[name] if name in sizes else decided[name] for name in inputs(part)])
+
+
+def _check_tasks(topology: Topology, tasks: Sizes) -> None:
+    count = sum(tasks[part.subtopology_id] * len(inputs(part)) for part in topology.subtopologies)
+    if count > _TASK_INPUTS_MAX:
+        raise _WronglyPartitionedError(f"The tasks would have {count} inputs; at most {_TASK_INPUTS_MAX} are allowed.")
 
 
 def _check_existing(internal: Mapping[str, TopicInfo], sizes: Sizes) -> None:

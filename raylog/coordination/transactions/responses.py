@@ -132,7 +132,8 @@ def listed(
 ) -> ListTransactionsResponse:
     """List the transactions that match the request's filters. An empty filter matches all. As in Kafka, the
     duration counts from a transaction's start even if it has ended."""
-    within_ms = max(0, request.timed_out_within_ms)
+    within_ms, producers = max(0, request.timed_out_within_ms), set(request.producer_id_filters)
+    states = set(request.state_filters)
     found = [
         ListedTransaction(
             transactional_id=transactional_id(name),
@@ -142,14 +143,14 @@ def listed(
             timed_out_ago_ms=i32(max(0, now_ms - timed_out.at_ms) if within_ms and timed_out else 0),
         )
         for name, one, timed_out in known
-        if (not request.state_filters or one.status.text in request.state_filters)
-        and (not request.producer_id_filters or one.producer_id in request.producer_id_filters)
+        if (not states or one.status.text in states)
+        and (not producers or one.producer_id in producers)
         and (request.duration_filter < 0 or now_ms - one.started_ms > request.duration_filter)
         and (not within_ms or (timed_out and now_ms - timed_out.at_ms <= within_ms))
     ]
     return ListTransactionsResponse(
         throttle_time=NO_THROTTLE,
         error_code=ErrorCode.none,
-        unknown_state_filters=tuple(sorted(set(request.state_filters) - _KAFKA_STATES)),
+        unknown_state_filters=tuple(sorted(states - _KAFKA_STATES)),
         transaction_states=tuple(found),
     )

@@ -39,6 +39,16 @@ class ControllerLimits:
     After this timeout, the move continues if the next one responds within half as long, and otherwise waits for it."""
     topic_partitions_max: int = 10_000
     """Maximum number of partitions per topic. Requests for more fail with INVALID_PARTITIONS."""
+    cluster_partitions_max: int = 500_000
+    """Maximum number of partitions in the cluster. Above this, no topic can be created, extended, restored or linked,
+    and requests fail with POLICY_VIOLATION. Existing topics, internal topics and a standby cluster's copies are not
+    affected. A partition takes about 7 KiB, summed over the controller, its leader process and one gateway."""
+    request_partitions_max: int = 100_000
+    """Maximum number of partitions that one request may create, unless ``controller.topic_partitions_max`` is higher. A
+    request for more creates none, and gets POLICY_VIOLATION, as it does in Kafka above 10,000."""
+    acl_matches_max: int = 100_000
+    """Maximum number of matches of all filters in a DeleteAcls request, unless the cluster has more ACLs. A request
+    with more, or with 50 times as many ACLs to compare, deletes none and gets POLICY_VIOLATION."""
     checkpoint_slots: int = 500
     """The controller checkpoints the metadata log after this many slots. Above 50,000 partitions, the interval grows
     in proportion to their number."""

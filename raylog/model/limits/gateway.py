@@ -30,11 +30,34 @@ class GatewayLimits:
     """Maximum number of in-flight requests per client connection. Above this, the gateway pauses reading from the
     connection."""
     connection_bytes_max: int = 64 * MIB
-    """Maximum total size of in-flight requests per client connection. Above this, the gateway pauses reading from the
-    connection."""
+    """Maximum total size of in-flight requests per client connection, and of the responses that wait for earlier ones.
+    Above this, the gateway pauses reading from the connection."""
     total_bytes_max: int = 256 * MIB
     """Maximum total size of in-flight requests on all connections of a gateway. Above this, the gateway pauses reading
     from connections that send more."""
+    wide_bytes_max: int = 128 * MIB
+    """Maximum estimated memory of the requests with over 4,000 entries, such as partitions or names, that a gateway
+    serves at a time. Above this, further such requests wait. Only a consumer's new partitions count."""
+    response_bytes_max: int = 256 * MIB
+    """Maximum size of a response, other than one with records or Metadata. A request whose response would be larger
+    gets UNKNOWN_SERVER_ERROR."""
+    request_changes_max: int = 20_000
+    """Maximum number of topics, ACLs, quota entities or credentials that one request creates, extends or deletes. A
+    request with more gets POLICY_VIOLATION, as it does in Kafka above 10,000. Metadata then auto-creates no topic."""
+    request_names_max: int = 50_000
+    """Maximum number of groups, transactional ids or described users in one request. One with more is rejected."""
+    request_resources_max: int = 125_000
+    """Maximum number of config resources, record batches or reassigned partitions in one request. A request with more
+    is rejected."""
+    request_repeats_max: int = 1_000
+    """Maximum number of repeated partitions or config resources in a request that serves each repetition separately,
+    such as OffsetFetch. A request with more is rejected."""
+    request_options_max: int = 1_000
+    """Maximum length of a request's lists that normally have a few entries: group protocols, state filters, transaction
+    markers, quorum partitions, and Raylog's own reports and commands. A request with a longer one is rejected."""
+    request_keys_bytes_max: int = 64 * MIB
+    """Maximum size of a group id times the number of partitions in a request that stores offsets, because each offset
+    is stored with the id. A larger commit gets INVALID_COMMIT_OFFSET_SIZE."""
     answer_bytes_max: int = 256 * KIB
     """Maximum size of the responses buffered for a client that has not read them yet. Above this, the gateway pauses
     reading that client's requests. Every client that reads its responses gets this allowance, however many other

@@ -13,7 +13,7 @@ from raylog.model.admin import (
     NewTopic,
     TopicSelector,
 )
-from raylog.model.client_quotas import ClientQuotas, QuotaAlteration, is_applied
+from raylog.model.client_quotas import ClientQuotas, QuotaAlteration, are_applied
 from raylog.model.errors import FencedError, InvalidError, RefusedDeploymentError, RetryError
 from raylog.model.limits import Limits
 from raylog.model.limits.controller import ControllerLimits
@@ -509,6 +509,6 @@ async def test_an_address_has_one_quota_however_it_is_written(cluster, spellings
     await controller.alter_client_quotas([alteration(second, 500.0)])
     quotas = (await controller.watch_routes(0)).client_quotas
     assert quotas == (ClientQuotas(entity=(("ip", second),), values={"connection_creation_rate": 500.0}),)
-    assert not is_applied(quotas, alteration(first, None))
+    assert not are_applied(quotas, [alteration(first, None)])
     await controller.alter_client_quotas([alteration(first, None)])
     assert (await controller.watch_routes(0)).client_quotas == ()

@@ -34,7 +34,7 @@ from raylog.model.ids import TopicId
 from raylog.model.links import LINK
 from raylog.model.routing import EMPTY_ROUTING_TABLE, RoutingTable
 from raylog.model.runtime.tasks import discard_result
-from raylog.model.text.patterns import compiled
+from raylog.model.text.patterns import client_pattern
 from raylog.protocol.kafka.consumer_groups import ConsumerGroupHeartbeatRequest
 from raylog.protocol.kafka.groups import JoinGroupRequest
 from raylog.protocol.kafka.offsets import OffsetCommitRequest, TxnOffsetCommitRequest
@@ -118,7 +118,7 @@ class LinkedTopics:
         if not pattern:
             return []
         try:
-            fits = compiled(pattern).fullmatch
+            fits = client_pattern(pattern).fullmatch
         except InvalidError:
             return []
         return [name for name in self._table.topics if fits(name)]

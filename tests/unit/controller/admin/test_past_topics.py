@@ -58,6 +58,7 @@ def test_each_partition_goes_on_by_the_handover_of_its_leader_of_then(state, cha
     ("name", "rules", "reason"),
     [
         ("other", RULES, "already exists"),
+        ("back", replace(RULES, cluster_partitions_max=4), "cluster_partitions_max"),
         ("back", replace(RULES, wal_classes=("object",)), "add it with --wal file=URL"),
         (
             "back",

@@ -1,13 +1,17 @@
 """What a topic of the source becomes here."""
 
+from dataclasses import replace
 from uuid import UUID
 
 import pytest
 
+from raylog.controller.admin.topics import Refused
 from raylog.controller.links.source_view import Setting, SourceTopic, follow_topic, settings_here
 from raylog.controller.metadata.state import MetadataState
 from raylog.controller.placement.rules import ClusterRules
+from raylog.model.links import Link
 from raylog.model.settings import topic_config
+from raylog.model.standby import PRIMARY_LINK
 
 RULES = ClusterRules(wal_classes=("file",), default_wal="file", leaders_per_class=2, topic_partitions_max=50)
 DEFAULTS = {entry.name: entry.value for entry in topic_config.describe({})}
@@ -78,3 +82,14 @@ def test_a_topic_that_was_here_before_is_not_touched(state):
     for record in create_topic(state, RULES, NewTopic(name="orders", partitions=1), UUID(int=8)).records:
         state.apply(record)
     assert follow(state, {"retention.ms": "5"}) == ()
+
+
+def test_a_link_respects_the_limit_on_the_clusters_partitions_but_a_standby_copies_everything(state):
+    rules = replace(RULES, cluster_partitions_max=3)
+    follow(state)
+    grown, new = (SourceTopic(name=name, partitions=4, replication_factor=1) for name in ("orders", "new"))
+    for there in (grown, new):
+        with pytest.raises(Refused, match="cluster_partitions_max"):
+            follow_topic(state, rules, "old", there, {}, UUID(int=9))
+    state.links[PRIMARY_LINK] = Link(name=PRIMARY_LINK, bootstrap="", topics=())
+    assert follow_topic(state, rules, PRIMARY_LINK, new, {}, UUID(int=9))

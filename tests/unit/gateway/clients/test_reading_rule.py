@@ -57,3 +57,13 @@ def test_a_drain_reads_a_bounded_amount_beyond_the_limits():
     rule = ReadingRule(LIMITS)
     rule.is_slowed = True
     assert allows(rule, 64 << 20) and not allows(rule, 65 << 20)
+
+
+def test_responses_that_wait_for_an_earlier_one_count_as_in_flight():
+    rule, queue = ReadingRule(LIMITS), queue_of(1, 1)
+    queue.at(1).buffers = [bytes(100)]
+    queue.note_waiting(queue.at(1))
+    assert rule.is_full(queue)
+    queue.at(0).buffers = ()
+    queue.take_ready()
+    assert not rule.is_full(queue)

@@ -333,7 +333,7 @@ async def test_equal_settings_are_built_once_per_request(desk) -> None:
     singly = tuple([(await describe(desk, 4, resource)).results[0] for resource in resources])
     with patch.object(configs, "_entries", wraps=configs._entries) as built:
         assert (await describe(desk, 4, *resources * 5)).results == singly * 5
-    assert built.call_count == 3
+    assert built.call_count == 2
 
 
 @pytest.mark.parametrize("name", THROTTLES)
