@@ -6,6 +6,7 @@ instead, and with ``RAYLOG_COMPILED=0`` it compiles nothing. An editable install
 
 import os
 import re
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -20,6 +21,8 @@ os.environ.pop("PIP_BUILD_TRACKER", None)
 from hatchling.build import *  # noqa: F403
 
 _MODE = os.environ.get("RAYLOG_COMPILED")
+_STARTUP_FILES = {"ray_hook.py": "_raylog_ray_hook.py", "ray_hook.pth": "raylog_ray_hook.pth"}
+"""The files that Python loads at its start, with their names in site-packages."""
 
 
 def get_requires_for_build_wheel(config_settings: object = None) -> list[str]:
@@ -31,9 +34,12 @@ def get_requires_for_build_wheel(config_settings: object = None) -> list[str]:
 class CompiledModules(BuildHookInterface):
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         self._folder = TemporaryDirectory(prefix="raylog-compiled-")
+        made = Path(self._folder.name)
+        for source, target in _STARTUP_FILES.items():  # copies, because Hatch would omit the source from the package
+            copy = shutil.copy(Path(self.root, "raylog/actors/startup", source), made / target)
+            build_data["force_include"][str(copy)] = target
         if version == "editable" or _MODE == "0":
             return
-        made = Path(self._folder.name)
         command = [sys.executable, "compile_modules.py", f"--wheel={made}"]
         subprocess.run(command, cwd=self.root, env=os.environ | {"RAYLOG_COMPILED": "0"}, check=_MODE == "required")
         files = [file for file in made.glob("raylog/binaries/*/*") if file.is_file()]

@@ -9,9 +9,11 @@ import os
 import secrets
 import shlex
 import sys
-from collections.abc import Container, Iterable, Mapping, MutableMapping
+from collections.abc import Container, Iterable, Mapping, MutableMapping, Sequence
 from typing import Any
 from urllib.parse import urlsplit
+
+from raylog.actors.startup.ray_hook import USE_TLS, uses_tls
 
 NAMESPACE = "raylog"
 CONTROLLER_NAME = "raylog-controller"
@@ -125,6 +127,8 @@ _NODE_ENVIRONMENT = {
     "RAY_maximum_gcs_destroyed_actor_cached_count": "1000",
     # Otherwise a node whose image has a newer patch release of Python cannot join.
     "RAY_DEFAULT_PYTHON_VERSION_MATCH_LEVEL": "minor",
+    # Otherwise each node posts its events to the dashboard over HTTP, with Ray's token in plain text.
+    "RAY_event_log_reporter_enabled": "0",
     "RAY_USAGE_STATS_ENABLED": "0",
     "RAY_DEDUP_LOGS": "0",
 }
@@ -142,6 +146,10 @@ SETTINGS_ADVICE = (
     "Set these variables when you next start Ray. They also affect other jobs: to keep one of Ray's defaults "
     "without this warning, set it explicitly."
 )
+PLAINTEXT_ADVICE = (
+    "Restart Ray with 'raylog ray start', and leave RAY_USE_TLS unset. If a platform starts Ray, enable Ray's TLS "
+    "there, or encrypt the network between the nodes."
+)
 
 
 def missing_settings(worker: Container[str], raylet: Container[str], *, is_head: bool) -> tuple[str, ...]:
@@ -157,9 +165,29 @@ def describe_missing(by_node: Mapping[str, Container[str]]) -> list[str]:
     values, sentences = _WORKER_ENVIRONMENT | _NODE_ENVIRONMENT, []
     for name, consequence in NEEDED_SETTINGS.items():
         if nodes := [node for node, missing in by_node.items() if name in missing]:
-            where = nodes[0] if len(nodes) == 1 else f"{len(nodes)} nodes, such as {min(nodes)}"
-            sentences.append(f"Ray runs without {name}={values[name]} on {where}: {consequence}.")
+            sentences.append(f"Ray runs without {name}={values[name]} on {_describe_nodes(nodes)}: {consequence}.")
     return sentences
+
+
+def missing_tls(environ: Mapping[str, str], *, has_tls_listener: bool) -> tuple[str, ...]:
+    """Return ``RAY_USE_TLS`` as a missing setting if a node's calls are in plain text. An operator may have disabled it
+    explicitly, which is reported only if it would undermine a listener's TLS."""
+    is_accepted = uses_tls(environ) or (USE_TLS in environ and not has_tls_listener)
+    return () if is_accepted else (USE_TLS,)
+
+
+def describe_plaintext(by_node: Mapping[str, Container[str]]) -> str:
+    """Return a sentence if Ray's calls are in plain text, given the missing settings of each node."""
+    if nodes := [node for node, missing in by_node.items() if USE_TLS in missing]:
+        return (
+            f"Ray's own calls are in plain text on {_describe_nodes(nodes)}: between nodes, they carry Ray's token, "
+            "the cluster's secret and SCRAM credentials."
+        )
+    return ""
+
+
+def _describe_nodes(nodes: Sequence[str]) -> str:
+    return nodes[0] if len(nodes) == 1 else f"{len(nodes)} nodes, such as {min(nodes)}"
 
 
 def warms_up(preloaded: str) -> bool:
@@ -192,9 +220,11 @@ def restrict_access(environ: MutableMapping[str, str]) -> None:
 
 
 def require_token(environ: MutableMapping[str, str]) -> None:
-    """Enable Ray's token authentication in ``environ`` and generate a token, unless the user has configured these."""
-    environ.setdefault("RAY_AUTH_MODE", "token")
-    if environ["RAY_AUTH_MODE"] == "token" and not ("RAY_AUTH_TOKEN" in environ or "RAY_AUTH_TOKEN_PATH" in environ):
+    """Enable token authentication for a Ray whose nodes are all on this machine, and generate a token unless the user
+    has set one. Its calls never reach a network, so they need no TLS."""
+    environ["RAY_AUTH_MODE"] = "token"
+    environ.setdefault(USE_TLS, "0")
+    if not (environ.get("RAY_AUTH_TOKEN") or environ.get("RAY_AUTH_TOKEN_PATH")):
         environ["RAY_AUTH_TOKEN"] = secrets.token_hex(32)
 
 

@@ -52,6 +52,7 @@ ENV PATH=/opt/raylog/bin:$PATH \
     RAY_agent_register_timeout_ms=120000 \
     RAY_DEDUP_LOGS=0 \
     RAY_event_stats=0 \
+    RAY_event_log_reporter_enabled=0 \
     REPORTER_UPDATE_INTERVAL_MS=60000 \
     RAY_memory_monitor_refresh_ms=0 \
     RAY_maximum_gcs_dead_worker_cached_count=1000 \

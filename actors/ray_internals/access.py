@@ -1,33 +1,6 @@
 """Checks whether Ray's GCS responds and accepts this process's credentials, before a command connects to it."""
 
-import functools
-import os
-from collections.abc import Callable
-
 from raylog.actors.ray_internals.names import WITHOUT_PROXY, private
-
-
-def allow_missing_token() -> Callable[[], None]:
-    """Let this process and its children use Ray without authentication, if the user has neither a token nor a setting
-    for it. Return a function that restores Ray's default, for use after disconnecting.
-
-    Ray requires a token by default, but users' scripts start heads without one. Ray warns when they do.
-    """
-    if (
-        any(name.startswith("RAY_AUTH_") for name in os.environ)
-        or not private("ray._private.authentication.authentication_utils:is_token_auth_enabled")()
-        or private("ray._raylet:AuthenticationTokenLoader").instance().has_token(ignore_auth_mode=True)
-    ):
-        return lambda: None
-    reload_settings = functools.partial(private("ray._raylet:Config.initialize"), "")
-
-    def restore() -> None:
-        del os.environ["RAY_AUTH_MODE"]
-        reload_settings()
-
-    os.environ["RAY_AUTH_MODE"] = "disabled"
-    reload_settings()
-    return restore
 
 
 def rejects_credentials(gcs_address: str, timeout_s: float) -> bool:

@@ -37,7 +37,7 @@ def keep_token() -> Path | None:
         sys.stderr.write(f"{_WARNING}\n")
     for path in paths:  # including the upload, which Ray also copies to new workers
         if found[path] != tokens[0]:
-            _replace(path, tokens[0])
+            replace_private_file(path, tokens[0])
     return paths[0]
 
 
@@ -53,7 +53,7 @@ def use_cluster_token(arguments: Sequence[str], environ: MutableMapping[str, str
         sys.stderr.write(f"raylog: warning: cannot protect the cluster's token in ~/.ray from uploads: {error}\n")
 
 
-def _replace(path: Path, token: bytes) -> None:
+def replace_private_file(path: Path, token: bytes) -> None:
     """Replace the file atomically, with one that only its owner can read."""
     descriptor, temporary = tempfile.mkstemp(dir=path.parent)
     os.close(descriptor)

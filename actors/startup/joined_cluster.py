@@ -18,7 +18,6 @@ from raylog.actors.head_probe import exiting_without_head
 from raylog.actors.nice_task import begin_in_thread
 from raylog.actors.process.lasting_errors import raise_reported_refusal
 from raylog.actors.ray_internals import (
-    allow_missing_token,
     call_in_actor,
     gcs_responds,
     is_ray_client,
@@ -31,8 +30,10 @@ from raylog.actors.settings import (
     CONTROLLER_NAME,
     GATEWAY_PREFIX,
     NAMESPACE,
+    PLAINTEXT_ADVICE,
     SETTINGS_ADVICE,
     describe_missing,
+    describe_plaintext,
     prepare_environment,
 )
 from raylog.actors.startup.deployment import (
@@ -50,6 +51,7 @@ from raylog.actors.startup.deployment import (
     start_controller,
     wait_until_serving,
 )
+from raylog.actors.startup.ray_hook import use_cluster_tls, uses_tls
 from raylog.model.config import Change, ClusterConfig, HostPort
 from raylog.model.errors import AlreadyExistsError, InvalidError, NotFoundError, RetryError
 from raylog.model.ray_head import HEAD_REMEDY
@@ -91,6 +93,7 @@ class JoinedCluster:
     def connect(self) -> None:
         """Set up this process as one of Raylog's commands, and connect to Ray as ``join`` does."""
         prepare_environment(os.environ)
+        use_cluster_tls(os.environ)
         print_ray_errors_to_stderr()
         self.join("give its address with --address HOST:PORT")
 
@@ -104,7 +107,6 @@ class JoinedCluster:
         import ray
 
         try:
-            allow_missing_token()
             self._require_head(remedy)
             ray.init(address=self._address, namespace=NAMESPACE, log_to_driver=False, configure_logging=False)
         except (OSError, ValueError, RuntimeError, ray.exceptions.RayError) as error:
@@ -140,8 +142,9 @@ class JoinedCluster:
     def _require_token(self, head: str) -> None:
         if rejects_credentials(head, _CONNECT_S_MAX):
             raise InvalidError(
-                f"Ray's authentication token for {head} is missing or wrong: set RAY_AUTH_MODE=token before this "
-                "program starts, and put the cluster's token in ~/.ray/auth_token or RAY_AUTH_TOKEN."
+                f"Ray's authentication token for {head} is missing or wrong: put the cluster's token in "
+                "~/.ray/auth_token or RAY_AUTH_TOKEN, and start this program with RAY_AUTH_MODE=token, or with "
+                "RAY_AUTH_MODE=disabled if the cluster has no token."
             )
 
     def start(
@@ -218,8 +221,13 @@ class JoinedCluster:
     def _ray_warnings(self) -> list[str]:
         """Return a warning for each Ray setting that the nodes lack, followed by the remedy."""
         found = _ask_gateways(lambda gateway: call_in_actor(gateway, getattr, "missing_ray_settings", {}))
-        sentences = describe_missing({node: missing for each in found for node, missing in each.items()})
-        return [*(f"Warning: {sentence}" for sentence in sentences), SETTINGS_ADVICE] if sentences else []
+        by_node = {node: missing for each in found for node, missing in each.items()}
+        warnings = []
+        if sentences := describe_missing(by_node):
+            warnings += [*(f"Warning: {sentence}" for sentence in sentences), SETTINGS_ADVICE]
+        if sentence := describe_plaintext(by_node):
+            warnings += [f"Warning: {sentence}", PLAINTEXT_ADVICE]
+        return warnings
 
     def change_settings(self, config: ClusterConfig, step: Step) -> None:
         """Apply new settings to the running deployment, restarting only the controller.
@@ -366,7 +374,6 @@ def current_cluster() -> Iterator[JoinedCluster]:
         if not ray.is_initialized():
             if threading.current_thread() is threading.main_thread():  # where ray.init replaces the handler
                 undo.callback(signal.signal, signal.SIGTERM, signal.getsignal(signal.SIGTERM) or signal.SIG_DFL)
-            undo.callback(allow_missing_token())
             cluster.join("call ray.init(address=...) first")
             undo.callback(cluster.leave)
         elif not gcs_responds(head := ray.get_runtime_context().gcs_address, _GCS_S_MAX):
@@ -413,8 +420,17 @@ def _ask_gateways(call: Callable[[Any], Any]) -> list[Any]:
 
 
 def _require_gcs(address: str) -> None:
-    if not gcs_responds(address, _GCS_S_MAX):
-        raise ConnectionError("no response from the Global Control Service")
+    if gcs_responds(address, _GCS_S_MAX):
+        return
+    from raylog.actors.startup.ray_tls import Handshake, shake_hands
+
+    if not uses_tls(os.environ) and shake_hands(HostPort.parse(address), None) is Handshake.OTHER_AUTHORITY:
+        raise InvalidError(
+            f"Ray's head at {address} requires TLS, and this program has no certificate: give it the cluster's token "
+            "in ~/.ray/auth_token or RAY_AUTH_TOKEN, and start it as the user of a running node, or with "
+            "RAYLOG_RAY_TLS=1."
+        )
+    raise ConnectionError("no response from the Global Control Service")
 
 
 def _connect(address: str) -> None:

@@ -18,9 +18,11 @@ from typing import Final
 from raylog.actors import ray_internals
 from raylog.actors.ray_internals import BlockedNode
 from raylog.actors.startup.cluster_token import use_cluster_token
+from raylog.actors.startup.node_access import secure_node
 from raylog.actors.startup.ray_down import has_cluster_file
 from raylog.actors.startup.ray_start import NEEDED, run_ray_here
 from raylog.actors.startup.ray_supervisor import REMOVED, TIMING, log_to_stderr
+from raylog.model.errors import InvalidError
 from raylog.model.runtime.clock import Clock, SystemClock
 
 _AUTOSCALER: Final = "monitor"
@@ -106,5 +108,9 @@ if __name__ == "__main__":
     log_to_stderr()
     _started, _supervisor, *_arguments = sys.argv[1:]
     use_cluster_token(_arguments, os.environ)  # an upload may have happened since the first start
+    try:
+        _arguments = secure_node(_arguments, os.environ)  # at each start, because addresses may have changed
+    except InvalidError as _error:
+        sys.exit(f"raylog: {_error}")
     _poll = _poller(int(_started), int(_supervisor), has_autoscaler=has_cluster_file(_arguments))
     run_ray_here([*_arguments, "--block"], lambda: ray_internals.watch_blocked_node(_poll))

@@ -19,6 +19,7 @@ from raylog.actors.startup.cluster_token import use_cluster_token
 from raylog.actors.startup.deployment import POLL_S, READY_TIMEOUT_S, first_line
 from raylog.actors.startup.ray_boot import NodeState
 from raylog.actors.startup.ray_down import has_cluster_file
+from raylog.actors.startup.ray_hook import use_cluster_tls
 from raylog.actors.startup.ray_supervisor import Supervisor, log_to_stderr
 from raylog.model.errors import RetryError
 from raylog.model.runtime import system
@@ -99,14 +100,22 @@ def run_ray(arguments: Sequence[str]) -> None:
     """Run Ray's command line with Raylog's settings, and exit when it finishes.
 
     ``ray start`` runs under a supervisor (ray_supervisor.py) if it has ``--supervise``, ``--block`` or a cluster file.
-    With or without one, a head gets the guard of its GCS (ray_guard.py).
+    With or without one, a head gets the guard of its GCS (ray_guard.py), and every node requires the token and
+    TLS (node_access.py). Raises InvalidError if the node lacks the token, or cannot join its head.
     """
-    use_cluster_token(arguments, os.environ)
-    is_blocking, is_supervised = "--block" in arguments, _SUPERVISE in arguments
     if arguments[:1] != ["start"]:
+        use_cluster_tls(os.environ)
         return run_ray_here(arguments)
+    is_blocking, is_supervised = "--block" in arguments, _SUPERVISE in arguments
     arguments = [word for word in arguments if word not in ("--block", _SUPERVISE)]
-    if "--help" in arguments or not (is_blocking or is_supervised or has_cluster_file(arguments)):
+    if "--help" in arguments:
+        return run_ray_here(arguments)
+    from raylog.actors.startup.node_access import require_node_token, secure_node  # a slow import
+
+    use_cluster_token(arguments, os.environ)
+    require_node_token(arguments, os.environ)
+    if not (is_blocking or is_supervised or has_cluster_file(arguments)):
+        arguments = secure_node(arguments, os.environ)
         return run_ray_here(arguments, _guard_gcs_in_log_monitor) if "--head" in arguments else run_ray_here(arguments)
     log_to_stderr()
     supervisor = Supervisor(arguments, SystemClock())
@@ -130,7 +139,6 @@ def run_ray_here(arguments: Sequence[str], before: Callable[[], None] = lambda: 
             ray_internals.skip_unused_dashboard_server()
         system.raise_open_files_limit(_OPEN_FILES)  # Ray's processes inherit it
         ray_internals.wait_for_slow_starts(READY_TIMEOUT_S, POLL_S)
-    ray_internals.allow_missing_token()
     before()
     from ray.scripts.scripts import cli
 

@@ -99,6 +99,7 @@ def main():
     report = json.loads(raylog("doctor", "--json", "--seconds=0.1", check=False).stdout)
     found = [each for each in report["findings"] if each["check"] == "missing-ray-settings"]
     assert [(each["severity"], settings_in(each["evidence"])) for each in found] == [("warning", MISSING)], report
+    assert "plaintext-ray-calls" in [each["check"] for each in report["findings"]], report
 
     assert cluster.find() == BOOTSTRAP
     assert not ray.is_initialized()

@@ -22,9 +22,9 @@ def test_raylog_shares_a_ray_cluster_that_lacks_its_settings(tmp_path):
     assert done.returncode == 0, done.stdout
 
 
-@pytest.mark.parametrize("token", ["without", "with"])
-def test_a_head_requires_a_token_only_if_its_user_has_one(tmp_path, token):
-    unset = [f"--unset={name}" for name in os.environ if name.startswith("RAY_AUTH_")]
-    job = (sys.executable, "-m", "tests.cluster.open_ray_job", token)
+@pytest.mark.parametrize("case", ["node", "container", "plaintext"])
+def test_ray_gets_a_token_and_tls_and_its_users_still_connect(tmp_path, case):
+    unset = [f"--unset={name}" for name in os.environ if name.startswith(("RAY_AUTH_", "RAY_USE_TLS", "RAY_TLS_"))]
+    job = (sys.executable, "-m", "tests.cluster.secure_ray_job", case)
     done = run_offline("env", *unset, *map("=".join, quiet_head_environment(tmp_path).items()), *job)
     assert done.returncode == 0, done.stdout

@@ -17,6 +17,7 @@ _OBSERVATION = (
     "RAY_enable_metrics_collection",
     "RAY_USAGE_STATS_ENABLED",
     "RAY_event_stats",
+    "RAY_event_log_reporter_enabled",
     "REPORTER_UPDATE_INTERVAL_MS",
 )
 """Settings that would take from Anyscale what it shows of a cluster."""

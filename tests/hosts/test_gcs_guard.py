@@ -132,7 +132,7 @@ def test_a_node_that_dies_during_a_cut_is_noticed_and_the_remaining_two_zones_ha
 def test_a_plain_ray_head_is_guarded_only_while_the_guards_own_process_runs(bucket):
     """The Helm chart starts this process before Ray."""
     guard = "(python -m raylog.actors.startup.ray_guard 127.0.0.1:6379 </dev/null >/tmp/guard.log 2>&1 &)"
-    command = f'eval "$(python -m raylog.actors.settings)"; {guard}; ray start {_HEAD_OPTIONS}'
+    command = f'export RAYLOG_RAY_TLS=1; eval "$(python -m raylog.actors.settings)"; {guard}; ray start {_HEAD_OPTIONS}'
     try:
         _start_unsupervised(bucket, secrets.token_hex(4), command)
         _isolate_head()

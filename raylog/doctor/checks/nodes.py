@@ -1,10 +1,10 @@
 """Checks nodes: unreachable addresses, missing nodes, clock and version skew, WAL volumes, bucket latency and
 errors, and limits that were reached while the doctor watched the cluster (docs/limits.md)."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping
 from typing import Final
 
-from raylog.actors.settings import SETTINGS_ADVICE, describe_missing
+from raylog.actors.settings import PLAINTEXT_ADVICE, SETTINGS_ADVICE, describe_missing, describe_plaintext
 from raylog.doctor.facts import INFO, ClusterFacts
 from raylog.doctor.findings import Finding, Severity, age, checks, command, count, percent, quoted, size
 from raylog.model.text.hosts import is_loopback
@@ -259,10 +259,24 @@ def failing_scaling_policy(cluster: ClusterFacts) -> Iterator[Finding]:
         )
 
 
+def _missing_by_node(cluster: ClusterFacts) -> dict[str, Container[str]]:
+    return {node.address: node.now("raylog_node_missing_ray_setting", "setting") for node in cluster.nodes}
+
+
+@checks(ClusterFacts)
+def plaintext_ray_calls(cluster: ClusterFacts) -> Iterator[Finding]:
+    if sentence := describe_plaintext(_missing_by_node(cluster)):
+        yield Finding(
+            severity=Severity.WARNING,
+            what="Ray does not encrypt its calls, so anyone who can read the nodes' traffic can take over the cluster.",
+            evidence=sentence,
+            advice=PLAINTEXT_ADVICE,
+        )
+
+
 @checks(ClusterFacts)
 def missing_ray_settings(cluster: ClusterFacts) -> Iterator[Finding]:
-    by_node = {node.address: node.now("raylog_node_missing_ray_setting", "setting") for node in cluster.nodes}
-    if sentences := describe_missing(by_node):
+    if sentences := describe_missing(_missing_by_node(cluster)):
         yield Finding(
             severity=Severity.WARNING,
             what="Ray was started without settings that keep Raylog available.",

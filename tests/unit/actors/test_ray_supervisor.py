@@ -140,7 +140,7 @@ def test_restarts_back_off_until_one_lasts():
     ],
 )
 def test_only_some_commands_are_supervised(monkeypatch, tmp_path, command, mode):
-    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setattr(os, "environ", {"HOME": str(tmp_path), "RAY_AUTH_TOKEN": "token"})
     monkeypatch.setattr(ray_start, "log_to_stderr", lambda: None)
     monkeypatch.setattr(ray_start, "run_ray_here", lambda *_: sys.exit(None))
     for name in ("run_once", "run_in_foreground", "run_in_background"):

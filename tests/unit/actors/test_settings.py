@@ -9,10 +9,12 @@ import pytest
 from raylog.actors.settings import (
     PRELOAD_VARIABLE,
     describe_missing,
+    describe_plaintext,
     exports,
     leader_incarnations,
     leader_name,
     missing_settings,
+    missing_tls,
     prepare_environment,
     restrict_access,
     worker_environment,
@@ -26,10 +28,10 @@ def test_incarnations_of_one_leader_are_found_among_other_names() -> None:
 
 
 def test_what_the_user_has_set_stays() -> None:
-    environ = {"RAY_worker_niceness": "5", "RAY_AUTH_MODE": "disabled"}
+    environ = {"RAY_worker_niceness": "5", "RAY_AUTH_TOKEN_PATH": "/token", "RAY_USE_TLS": "1"}
     prepare_environment(environ)
     restrict_access(environ)
-    assert environ["RAY_worker_niceness"] == "5"
+    assert (environ["RAY_worker_niceness"], environ["RAY_USE_TLS"]) == ("5", "1")
     assert "RAY_AUTH_TOKEN" not in environ
 
 
@@ -53,7 +55,7 @@ def test_ray_gives_a_node_up_only_after_a_minutes_cut_and_the_minute_that_its_co
 
 
 def test_an_embedded_cluster_has_a_token_of_its_own() -> None:
-    first: dict[str, str] = {}
+    first = {"RAY_AUTH_MODE": "disabled"}  # for the user's other clusters
     second: dict[str, str] = {}
     restrict_access(first)
     restrict_access(second)
@@ -92,6 +94,22 @@ def test_a_runtime_environment_does_not_hide_what_the_raylet_lacks():
 
 def test_a_plain_node_beside_a_prepared_head_lacks_the_workers_settings():
     assert {"RAY_worker_niceness", PRELOAD_VARIABLE} < set(missing_settings({}, {}, is_head=False))
+
+
+@pytest.mark.parametrize(
+    ("environ", "has_tls_listener", "is_reported"),
+    [
+        ({}, False, True),
+        ({"RAY_USE_TLS": "0"}, True, True),
+        ({"RAY_USE_TLS": "0"}, False, False),
+        ({"RAY_USE_TLS": "True"}, True, False),
+    ],
+)
+def test_plaintext_calls_are_reported_unless_they_were_chosen_for_a_plaintext_cluster(
+    environ, has_tls_listener, is_reported
+):
+    missing = {"a": missing_tls(environ, has_tls_listener=has_tls_listener)}
+    assert (bool(describe_plaintext(missing)), describe_missing(missing)) == (is_reported, [])
 
 
 def test_the_manual_lists_every_setting():

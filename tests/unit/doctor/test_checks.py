@@ -181,6 +181,12 @@ CASES: list[tuple[str, Any, str, Any]] = [
     ("busy-processes", loop(0.2), "lag by 200 ms", loop(0.05)),
     ("clocks-that-differ", node(clock_ahead_s=-40.0), "The clock of this machine is ahead", node(clock_ahead_s=0.4)),
     (
+        "plaintext-ray-calls",
+        node(("raylog_node_missing_ray_setting", 1, {"setting": "RAY_USE_TLS"})),
+        "in plain text on 10.0.0.7:9092",
+        node(("raylog_node_missing_ray_setting", 1, {"setting": "RAY_worker_niceness"})),
+    ),
+    (
         "missing-ray-settings",
         node(("raylog_node_missing_ray_setting", 1, {"setting": "RAY_worker_niceness"})),
         "without RAY_worker_niceness=0 on 10.0.0.7:9092",
