@@ -121,7 +121,7 @@ lint: $(READY) ## Check formatting, style, types and import layers
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/mypy
-	$(BIN)/mypy deploy/helm/raylog/files/reconciler.py
+	$(BIN)/mypy --explicit-package-bases deploy/helm/raylog/files
 	$(BIN)/lint-imports
 
 format: $(READY) ## Format the sources and apply ruff's fixes

@@ -8,7 +8,13 @@ from pathlib import Path
 
 from raylog.actors.startup.cluster_token import replace_private_file
 from raylog.actors.startup.ray_hook import USE_TLS, enable_tls, read_token, token_file
-from raylog.actors.startup.ray_tls import NAMES_VARIABLE, NO_TOKEN, has_issued_certificate, issue_certificate, verified_head
+from raylog.actors.startup.ray_tls import (
+    NAMES_VARIABLE,
+    NO_TOKEN,
+    has_issued_certificate,
+    issue_certificate,
+    verified_head,
+)
 from raylog.model.config import HostPort
 from raylog.model.errors import InvalidError
 

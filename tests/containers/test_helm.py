@@ -14,11 +14,12 @@ import pytest
 import trustme
 
 from deploy.helm.raylog.files import reconciler
-from deploy.helm.raylog.files.reconciler import EVICTABLE, REVISION, VERSION, budget_patch, groups_of, redis_namespace
+from deploy.helm.raylog.files.rollout import EVICTABLE, REVISION, VERSION, budget_patch, groups_of, redis_namespace
 from raylog import __version__
 from raylog.cli.cluster_options import cluster_config, with_admin
-from raylog.model.config import ClusterConfig
-from raylog.model.settings.listener_settings import listeners_of
+from raylog.model.config import ClusterConfig, change, different_security
+from raylog.model.protections import Protection
+from raylog.model.settings.listener_settings import listeners_of, protections_of
 from raylog.model.settings.registry_settings import registry_listener
 from tests.deploy import test_kuberay
 from tests.deploy.manifests import DEPLOY, Document, built, load, parse_all, walk
@@ -267,6 +268,60 @@ def test_the_pods_version_is_that_of_the_chart_and_of_ray(setting: str, is_new: 
     assert (before.startswith(f"{__version__}-"), before != after) == (True, is_new)
 
 
+_SASL = "--set=listeners.internal.protocol=SASL_PLAINTEXT,sasl.adminSecretName=admin"
+_SECURE = ("external", "--set=listeners.internal.protocol=SASL_SSL")
+
+
+def broker(name: str, value: object) -> str:
+    return f"--set-json=config.broker={json.dumps({name: value})}"
+
+
+@pytest.mark.parametrize(
+    ("before", "added", "restarts"),
+    [
+        ((), _SASL, True),
+        ((), "--set=listeners.internal.protocol=SSL,tls.secretName=tls", True),
+        ((), "external", True),
+        (("external",), "--set=listeners.internal.protocol=SASL_SSL", True),
+        (_SECURE, "--set=listeners.external.clientCertificates=true", True),
+        (_SECURE, "--set=listeners.external.proxySources={10.0.0.0/24}", True),
+        (_SECURE, "--set=schemaRegistry.enabled=true,schemaRegistry.listener=external", True),
+        (_SECURE, broker("listener.name.external.sasl.enabled.mechanisms", "SCRAM-SHA-512"), True),
+        (_SECURE, "--set=config.broker.connections.max.reauth.ms=60000", True),
+        ((_SASL,), "--set=config.sasl_plain_without_tls=true", True),
+        (_SECURE, broker("super.users", "User:ann"), False),
+        (_SECURE, "--set=config.broker.super.users=User:ann", False),
+        (_SECURE, broker("allow.everyone.if.no.acl.found", True), False),
+        (_SECURE, broker("raylog.audit.enable", True), False),
+        (_SECURE, "--set=config.broker.connections.max.idle.ms=60000", False),
+    ],
+)
+def test_a_security_setting_restarts_the_cluster_unless_the_new_head_applies_it(
+    before: tuple[str, ...], added: str, restarts: bool, tmp_path: Path
+) -> None:
+    releases = render_all("eks", *before), render_all("eks", *before, added)
+    versions = {group["template"]["metadata"]["annotations"][VERSION] for each in releases for group in groups(each)}
+    old, new = (start_config([one for one in each if one["kind"] != "Job"], tmp_path) for each in releases)
+    assert (len(versions) == 2, bool(different_security(change(old, new).config, new))) == (restarts, restarts)
+
+
+def test_a_permission_that_leaves_the_values_is_revoked(tmp_path: Path) -> None:
+    """A running cluster would keep an omitted setting."""
+    settings = start_config(render("eks", _SASL), tmp_path).broker
+    assert (settings["super.users"], settings["allow.everyone.if.no.acl.found"]) == ("User:admin", "false")
+
+
+@pytest.mark.parametrize(
+    ("values", "waived"),
+    [((), set()), (("--set=config.sasl=false,config.tls_certificate=",), set(Protection))],
+    ids=["forgotten values", "deliberately open"],
+)
+def test_only_explicit_values_open_a_secured_bucket(values: tuple[str, ...], waived: set, tmp_path: Path) -> None:
+    config = start_config(render("eks", *values), tmp_path)
+    assert protections_of(config.broker, config.security, config.waived).waived == waived
+    assert not [name for name in config.broker if "retention" in name or "cleanup" in name]
+
+
 def test_the_reconciler_knows_the_heads_namespace_in_redis() -> None:
     (cluster,) = of_kind(render_all("eks"), "RayCluster")
     pod = cluster["spec"]["headGroupSpec"]["template"]
@@ -292,6 +347,9 @@ def test_the_first_hook_rejects_an_image_of_another_version() -> None:
 def test_the_pods_that_stop_raylog_can_reach_the_head_and_have_its_token(kind: str, name: str) -> None:
     objects = by_name(render_all("eks"))
     pod, (rule,) = objects[kind, name]["spec"]["template"], objects["NetworkPolicy", "raylog-stop"]["spec"]["ingress"]
+    assert {"port": reconciler.DASHBOARD_TLS_PORT} in rule["ports"]
+    head = objects["RayCluster", "raylog"]["spec"]["headGroupSpec"]["template"]["spec"]["containers"][0]
+    assert f"dashboard_tls serve {reconciler.DASHBOARD_TLS_PORT} " in head["args"][0]
     assert {"podSelector": {"matchLabels": pod["metadata"]["labels"]}} in rule["from"]
     assert secret_files(pod["spec"])[reconciler.RAY_TOKEN.parent] == "raylog"
 
@@ -316,6 +374,7 @@ def test_each_hook_has_its_own_account_as_argo_cd_needs() -> None:
         key: each["metadata"].get("annotations", {}).get("helm.sh/hook") for key, each in by_name(documents).items()
     }
     assert events["Job", "raylog-delete"] == "pre-delete"
+    assert events["Job", "raylog-confirm"] == "post-upgrade,post-rollback"
     for job in of_kind(documents, "Job"):
         if not job["spec"]["template"]["spec"].get("automountServiceAccountToken", True):
             continue
@@ -331,9 +390,13 @@ def test_the_reconciler_runs_unchanged_and_can_be_scheduled_like_the_head() -> N
         assert pod["tolerations"] == [{"key": "kafka", "operator": "Exists"}]
         assert pod["imagePullSecrets"] == [{"name": "registry"}]
     reconcilers = [pod for pod in pods if pod["containers"][0]["name"] == "reconciler"]
-    assert {pod["containers"][0]["args"][0] for pod in reconcilers} == {"run", "prepare", "delete", "test"}
+    assert {pod["containers"][0]["args"][0] for pod in reconcilers} == {"run", "prepare", "confirm", "delete", "test"}
+    (text,) = {pod["containers"][0]["command"][-1] for pod in reconcilers}
+    assert Path(reconciler.__file__).with_name("rollout.py").read_text() in text
+    standalone = f"__name__ = 'chart'\n{text}\nprint(*globals())"
+    defined = subprocess.check_output([sys.executable, "-I", "-S", "-c", standalone], text=True).split()
+    assert set(defined) >= {name for name in vars(reconciler) if not name.startswith("__")}
     for pod in reconcilers:
-        assert pod["containers"][0]["command"][-1].strip() == Path(reconciler.__file__).read_text().strip()
         assert ("ServiceAccount", pod["serviceAccountName"]) in by_name(documents)
 
 
@@ -379,6 +442,7 @@ def test_another_release_refers_only_to_its_own_objects() -> None:
         ("eks", "wal.disks.volumes.d1=d", "unknown zone 'd'"),
         ("eks", "config.listen=:1", "config.listen is managed"),
         ("eks", "config.broker.listeners=A://:1", "config.broker.listeners is managed"),
+        ("eks", "config.sasl=true", "use the value listeners"),
         ("eks", "config.registry=true", "use the value schemaRegistry"),
         ("eks", "schemaRegistry.enabled=true,schemaRegistry.listener=external", "a disabled listener"),
         ("eks external", "schemaRegistry.enabled=true", "passwords unencrypted"),

@@ -249,7 +249,17 @@ def test_pods_are_not_privileged_and_carry_no_secret(documents: list[Document]) 
     values = {variable["name"]: variable["value"] for node in walk(documents) if isinstance(node, dict)
               for variable in node.get("env", ()) if "value" in variable}  # fmt: skip
     labels = '{"raylog.io/head-zone": "$(POD_ZONE)"}'
-    assert values == {"RAY_AUTH_MODE": "token", _RECONNECT: "604800", "RAY_OVERRIDE_LABELS": labels}
+    tls = {"RAYLOG_RAY_TLS": "1", "RAYLOG_RAY_NAMES": f"{cluster['metadata']['name']}-head-svc"}
+    assert values == {"RAY_AUTH_MODE": "token", _RECONNECT: "604800", "RAY_OVERRIDE_LABELS": labels, **tls}
+
+
+@pytest.mark.long
+def test_every_container_that_calls_ray_uses_tls(documents: list[Document]) -> None:
+    """KubeRay copies a broker's variables to the container in which it waits for the head."""
+    (cluster,) = of_kind(documents, "RayCluster")
+    callers = [group["template"]["spec"]["containers"][0] for group in groups(documents)]
+    for container in (*callers, cluster["spec"]["autoscalerOptions"]):
+        assert environment(container)["RAYLOG_RAY_TLS"] == "1"
 
 
 @pytest.mark.long

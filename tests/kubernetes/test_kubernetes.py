@@ -7,6 +7,7 @@ installation whose values are wrong. ``-k trial`` and ``-k "not trial"`` select 
 import json
 import shutil
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import yaml
@@ -166,9 +167,12 @@ def test_the_guides_steps_return_to_the_last_release(writer):
 
 def test_an_upgrade_survives_the_loss_of_the_old_head_and_of_the_reconciler(writer):
     (head,) = pod_names(HEAD)
-    deploy("--set=brokers.podAnnotations.team=data")
-    kubectl("delete", "pod", head, "--now", "--ignore-not-found")
-    kubectl("delete", "pod", f"--selector={RECONCILERS}", "--now")
+    with ThreadPoolExecutor() as pool:  # Helm waits until the old pods are gone
+        upgrade = pool.submit(deploy, "--set=brokers.podAnnotations.team=data", "--timeout=15m")
+        until(lambda: upgrade.done() or "raylog.io/version" in json.dumps(items("rayclusters")), "the chart is applied")
+        kubectl("delete", "pod", head, "--now", "--ignore-not-found")
+        kubectl("delete", "pod", f"--selector={RECONCILERS}", "--now")
+        upgrade.result()
     helm_test()
     serves_with(__version__)
 
@@ -312,8 +316,13 @@ def test_a_plain_uninstall_removes_the_cluster():
     assert items("events", "--field-selector=reason=FailedPreStopHook") == []
 
 
-def test_helm_3_installs_again_with_tls_and_sasl():
-    deploy(SECURE, program=HELM_3)
+def test_helm_3_installs_again_and_its_upgrade_adds_tls_and_sasl():
+    deploy(program=HELM_3)
+    helm_test(HELM_3)
+    open_pods = pod_names(RAY_PODS)
+    deploy(SECURE, "--timeout=15m", program=HELM_3)
+    assert not pod_names(RAY_PODS) & open_pods
+    assert "flushing the WAL to the bucket" in reconcilers_log()
     helm_test(HELM_3)
     assert "Traceback" not in start_log()
     login = ("sasl.mechanism=SCRAM-SHA-512", "sasl.username=admin", "sasl.password=admin-secret")
@@ -363,7 +372,8 @@ def adapted(sources, folder):
     config = yaml.safe_load((folder / "config.yaml").read_text())
     lines = config["data"]["raylog.toml"].splitlines()
     lines = [f'store = "{values["store"]}"' if line.startswith("store") else line for line in lines]
-    config["data"]["raylog.toml"] = "\n".join(lines)
+    waivers = ["sasl = false", 'tls_certificate = ""']  # the chart has secured this bucket
+    config["data"]["raylog.toml"] = "\n".join(waivers + lines)
     (folder / "config.yaml").write_text(json.dumps(config))
     ray = yaml.safe_load((folder / "raycluster.yaml").read_text())
     del ray["spec"]["workerGroupSpecs"][2]

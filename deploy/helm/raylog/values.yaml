@@ -27,7 +27,7 @@ envSecrets: []
 # Ray's Global Control Service keeps its state in Redis, so that brokers keep running while the head pod is replaced.
 # To survive the loss of any zone, Redis must fail over between zones with its data.
 redis:
-  # HOST:PORT
+  # HOST:PORT, or rediss://HOST:PORT for TLS. Ray's state includes the cluster's secret.
   address: ""
   # A Secret with the key `password`, without a trailing newline.
   secretName: raylog-redis
@@ -88,6 +88,7 @@ wal:
     relay: false
 
 # A protocol is PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL. clientCertificates enables mutual TLS.
+# A change stops Raylog and replaces all pods together.
 listeners:
   # Port 9092, for clients that can reach the pods. It advertises the pods' IP addresses.
   internal:

@@ -11,6 +11,7 @@ metadata:
 spec:
   rayVersion: 2.61.0
   # Ray requires an authentication token. KubeRay creates it as the Secret `raylog`, and passes it to Ray's containers.
+  # With RAYLOG_RAY_TLS, each of them issues its own certificate from the token, so that Ray's calls are encrypted.
   authOptions:
     mode: token
   # Ray's Global Control Service (GCS) keeps its state in Redis, so brokers keep running and restarts are remembered
@@ -29,6 +30,8 @@ spec:
     upscalingMode: Default
     # Ray removes a pod this long after Raylog has drained it. It keeps any pod in which Raylog's processes run.
     idleTimeoutSeconds: 60
+    env:
+      - {name: RAYLOG_RAY_TLS, value: "1"}
     securityContext: &unprivileged
       allowPrivilegeEscalation: false
       capabilities:
@@ -66,8 +69,12 @@ spec:
             image: raylog
             securityContext: *unprivileged
             # KubeRay runs this before it starts Ray. The guard suspends the GCS while the head is cut off from the
-            # other zones, so that it cannot declare their brokers dead, in its memory or in Redis.
-            args: ["(python -m raylog.actors.startup.ray_guard 127.0.0.1:6379 &)"]
+            # other zones, so that it cannot declare their brokers dead, in its memory or in Redis. The second
+            # program serves Ray's job API over TLS, because its requests carry the token.
+            args:
+              - >-
+                (python -m raylog.actors.startup.ray_guard 127.0.0.1:6379 &);
+                (python -m raylog.actors.startup.dashboard_tls serve 8266 8265 &)
             resources:
               requests: {cpu: "1", memory: 4Gi}
               limits: {memory: 4Gi}
@@ -78,6 +85,9 @@ spec:
                 valueFrom:
                   fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}
               - {name: RAY_OVERRIDE_LABELS, value: '{"raylog.io/head-zone": "$(POD_ZONE)"}'}
+              - {name: RAYLOG_RAY_TLS, value: "1"}
+              # The head's certificate must cover the Service through which the brokers join.
+              - {name: RAYLOG_RAY_NAMES, value: raylog-head-svc}
             ports: &ports
               - {name: kafka, containerPort: 9092}
               - {name: metrics, containerPort: 9404}
@@ -145,6 +155,7 @@ spec:
               env:
                 # How long brokers keep running while Ray's GCS is unavailable. KubeRay's default is ten minutes.
                 - {name: RAY_gcs_rpc_server_reconnect_timeout_s, value: "604800"}
+                - {name: RAYLOG_RAY_TLS, value: "1"}
                 - name: POD_IP
                   valueFrom:
                     fieldRef:

@@ -49,6 +49,7 @@ template:
         {{- include "raylog.rayContainer" .root | nindent 8 }}
         env:
           - {name: RAY_gcs_rpc_server_reconnect_timeout_s, value: "604800"}
+          - {name: RAYLOG_RAY_TLS, value: "1"}
           - name: POD_IP
             valueFrom:
               fieldRef: {fieldPath: status.podIP}

@@ -20,8 +20,12 @@ template:
     containers:
       - name: ray-head
         {{- include "raylog.rayContainer" . | nindent 8 }}
-        # KubeRay runs this before it starts Ray. The guard suspends the GCS while the head is cut off.
-        args: ["(python -m raylog.actors.startup.ray_guard 127.0.0.1:6379 &)"]
+        # KubeRay runs this before it starts Ray. The guard suspends the GCS while the head is cut off, and the
+        # second program serves Ray's job API over TLS.
+        args:
+          - >-
+            (python -m raylog.actors.startup.ray_guard 127.0.0.1:6379 &);
+            (python -m raylog.actors.startup.dashboard_tls serve 8266 8265 &)
         resources: {{ toJson .Values.head.resources }}
         # Kubernetes 1.35 and newer copy the node's zone to the pod. The group's `labels` cannot refer to a variable.
         env:
@@ -29,6 +33,8 @@ template:
             valueFrom:
               fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}
           - {name: RAY_OVERRIDE_LABELS, value: '{"raylog.io/head-zone": "$(POD_ZONE)"}'}
+          - {name: RAYLOG_RAY_TLS, value: "1"}
+          - {name: RAYLOG_RAY_NAMES, value: {{ .Release.Name }}-head-svc}
           # Each version keeps Ray's state in its own namespace in Redis. KubeRay's annotation has the RayCluster's UID.
           - name: CLUSTER_UID
             valueFrom:

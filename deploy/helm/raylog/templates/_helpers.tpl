@@ -16,6 +16,17 @@ namespace: {{ (first .).Release.Namespace | quote }}
 {{- else }}{{ .Values.wal.shared.existingClaim }}{{ end }}
 {{- end }}
 
+{{/* Writes a table as lines of DOTTED.NAME=VALUE. Takes the table and the prefix of its names. */}}
+{{- define "raylog.flat" }}
+{{- range $key, $value := first . }}
+{{- if kindIs "map" $value }}
+{{- include "raylog.flat" (list $value (print (last $) $key ".")) }}
+{{- else if not (kindIs "invalid" $value) }}
+{{ last $ }}{{ $key }}={{ toRawJson $value }}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{/*
 Writes a table as TOML. Takes the table and the prefix of its subtables' names.
 Helm reads every number as a float, so toToml may write 2 as 2.0, which Raylog rejects.

@@ -32,9 +32,16 @@ tolerations: {{ toJson . }}
 {{- end }}
 {{- end }}
 
-{{/* When this changes, the reconciler stops Raylog and replaces all pods together. */}}
+{{/*
+When this changes, the reconciler stops Raylog and replaces all pods together. The hash covers the settings with which
+gateways open their ports and authenticate clients, because a running cluster cannot change those.
+*/}}
 {{- define "raylog.version" -}}
-{{ .Chart.AppVersion }}-ray{{ .Values.image.rayVersion }}
+{{- $atStart := `(?m)^(broker\.)?(listener\.|sasl[._]|ssl\.|connections\.max\.reauth\.|controller\.listener\.).*$` }}
+{{- $own := regexFindAll $atStart (include "raylog.flat" (list .Values.config "")) -1 }}
+{{- $registry := ternary .Values.schemaRegistry.listener "" .Values.schemaRegistry.enabled }}
+{{- $hash := list (include "raylog.listenerSettings" . | fromYaml) $own $registry | toJson | sha256sum | trunc 8 }}
+{{- print .Chart.AppVersion "-ray" .Values.image.rayVersion "-" $hash }}
 {{- end }}
 
 {{/*

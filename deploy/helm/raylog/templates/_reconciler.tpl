@@ -69,7 +69,8 @@ containers:
       - python
       - -c
       - |
-        {{- .root.Files.Get "files/reconciler.py" | trim | nindent 8 }}
+        {{- $import := `from deploy\.helm\.raylog\.files\.rollout import \([^)]*\)` }}
+        {{- regexReplaceAllLiteral $import (.root.Files.Get "files/reconciler.py") (.root.Files.Get "files/rollout.py") | trim | nindent 8 }}
     args: [{{ .command }}]
 {{- with .secrets }}
 volumes:

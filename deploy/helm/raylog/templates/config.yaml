@@ -52,7 +52,14 @@ listener.name.{{ $name }}.ssl.client.auth: required
 {{- $_ := set $settings "wal" (include "raylog.walClasses" . | fromYaml) }}
 {{- if or .Values.listeners.external.enabled (ne .Values.listeners.internal.protocol "PLAINTEXT") }}
 {{- $_ = set $settings "broker" (include "raylog.listenerSettings" . | fromYaml) }}
+{{- /* A running cluster keeps an omitted setting, so a permission that leaves the values is revoked explicitly. */}}
+{{- range $name, $default := dict "super.users" "" "allow.everyone.if.no.acl.found" false }}
+{{- if not (contains (print $name "=") (include "raylog.flat" (list $.Values.config ""))) }}
+{{- $_ = set $settings.broker $name $default }}
+{{- end }}
+{{- end }}
 {{- else }}
+{{- /* A named plaintext listener would let forgotten values open a bucket that requires authentication. */}}
 {{- $_ = set $settings "listen" "0.0.0.0:9092" }}
 {{- end }}
 {{- if .Values.schemaRegistry.enabled }}

@@ -3,7 +3,7 @@ Each hook has an account of its own. A release of an earlier chart has no reconc
 pre-delete only if it is the annotation's whole value.
 */}}
 {{- $cleanup := "before-hook-creation,hook-succeeded" }}
-{{- range $command, $events := dict "prepare" "pre-upgrade,pre-rollback" "delete" "pre-delete" }}
+{{- range $command, $events := dict "prepare" "pre-upgrade,pre-rollback" "confirm" "post-upgrade,post-rollback" "delete" "pre-delete" }}
 {{- $secrets := ternary (dict "token" $.Release.Name) dict (eq $command "delete") }}
 {{- $suffix := print "-" $command }}
 {{- $annotations := dict "helm.sh/hook" $events "helm.sh/hook-weight" "-1" "helm.sh/hook-delete-policy" $cleanup }}

@@ -12,6 +12,8 @@ autoscalerOptions:
   version: v2
   upscalingMode: Default
   idleTimeoutSeconds: 60
+  env:
+    - {name: RAYLOG_RAY_TLS, value: "1"}
   securityContext: {{ include "raylog.unprivileged" . }}
   volumeMounts:
     - {name: kubernetes, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}

@@ -31,7 +31,7 @@ spec:
                     app.kubernetes.io/name: {{ .Release.Name }}-reconciler
 {{- if .Values.networkPolicy.enabled }}
 ---
-# Lets the reconciler and the uninstall hook stop Raylog through Ray's job API.
+# Lets the reconciler and the uninstall hook stop Raylog through Ray's job API, which has TLS on 8266.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -44,6 +44,7 @@ spec:
   ingress:
     - ports:
         - port: 8265
+        - port: 8266
       from:
         - podSelector:
             matchLabels:

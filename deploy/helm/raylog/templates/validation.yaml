@@ -27,8 +27,14 @@
 {{- range $key, $instead := dict
       "store" "store" "wal" "wal" "default_wal" "wal.default" "listen" "listeners" "advertise" "listeners"
       "registry" "schemaRegistry" "registry_port" "schemaRegistry" "registry_listener" "schemaRegistry"
-      "sasl" "listeners" "tls_certificate" "tls" "tls_key" "tls" "tls_client_ca" "tls" "metrics" "serviceMonitor" }}
+      "tls_key" "tls" "metrics" "serviceMonitor" }}
   {{- if hasKey $.Values.config $key }}
+    {{- fail (printf "config.%s is managed by the chart: use the value %s instead." $key $instead) }}
+  {{- end }}
+{{- end }}
+{{- /* A false or empty value lets the bucket forget that it required this protection. */}}
+{{- range $key, $instead := dict "sasl" "listeners" "tls_certificate" "tls" "tls_client_ca" "tls" }}
+  {{- if get $.Values.config $key }}
     {{- fail (printf "config.%s is managed by the chart: use the value %s instead." $key $instead) }}
   {{- end }}
 {{- end }}
