@@ -17,8 +17,8 @@
 # Give the subnets a gateway endpoint for S3, which is free. Through a NAT gateway, traffic to the bucket costs many
 # times as much as everything else (docs/guides/bucket.md).
 #
-# Ray requires an authentication token, which all operators share. Create it with `ray get-auth-token --generate`. The
-# cluster keeps the token of its first `ray up`.
+# Ray requires an authentication token, which all operators share, and from which the nodes derive their certificates.
+# `ray up` creates it in ~/.ray/auth_token. The cluster keeps the token of its first `ray up`.
 cluster_name: raylog
 max_workers: 11
 # Ray removes a node this long after Raylog has drained it. It keeps any node on which Raylog's processes run.

@@ -4,8 +4,8 @@
 # `raylog cluster-file` fills in this file from a CloudFormation stack with a file system. To do that by hand instead,
 # create the file system (docs/guides/regional-file-system.md), and put its DNS name in the mount commands below.
 #
-# Ray requires an authentication token, which all operators share. Create it with `ray get-auth-token --generate`. The
-# cluster keeps the token of its first `ray up`.
+# Ray requires an authentication token, which all operators share, and from which the nodes derive their certificates.
+# `ray up` creates it in ~/.ray/auth_token. The cluster keeps the token of its first `ray up`.
 cluster_name: raylog
 max_workers: 11
 idle_timeout_minutes: 1

@@ -16,8 +16,8 @@
 #
 # Google's `default` network admits SSH from the internet. docs/guides/cloud-vms.md explains how to restrict it.
 #
-# Ray requires an authentication token, which all operators share. Create it with `ray get-auth-token --generate`. The
-# cluster keeps the token of its first `ray up`.
+# Ray requires an authentication token, which all operators share, and from which the nodes derive their certificates.
+# `ray up` creates it in ~/.ray/auth_token. The cluster keeps the token of its first `ray up`.
 cluster_name: raylog
 max_workers: 11
 idle_timeout_minutes: 1

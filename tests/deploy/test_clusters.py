@@ -55,7 +55,7 @@ def test_rays_schema_refuses_what_is_not_its(cluster: dict[str, Any]) -> None:
 
 
 def test_whoever_gives_ray_orders_has_its_token(cluster: dict[str, Any]) -> None:
-    """The operator's token from `ray get-auth-token --generate` is uploaded beside the cluster's, which workers get."""
+    """The operator's token, which `ray up` creates if needed, is uploaded beside the cluster's, which workers get."""
     assert cluster["file_mounts"]["/home/ubuntu/.ray/uploaded_token"] == "~/.ray/auth_token"
     assert "/home/ubuntu/.ray/auth_token" in cluster["cluster_synced_files"]
 

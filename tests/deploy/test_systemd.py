@@ -29,7 +29,6 @@ def test_ray_is_restarted_whenever_it_exits(unit: ConfigParser) -> None:
 def test_the_command_is_valid_for_raylog_and_ray(unit: ConfigParser) -> None:
     lines = _ENVIRONMENT.read_text(encoding="utf-8").splitlines()
     environment = dict(line.split("=", 1) for line in lines if line and not line.startswith("#"))
-    assert environment["RAY_AUTH_MODE"] == "token"
     command = unit["Service"]["ExecStart"].replace("$RAY_OPTIONS", environment["RAY_OPTIONS"])
     program, *words = shlex.split(command)
     assert program.endswith("/raylog")

@@ -32,6 +32,7 @@ def test_ray_up_and_down(bucket: S3Server) -> None:
     cluster.boot(bucket)
     ray_up.prepare_hosts()
     config = ray_up.write_config(bucket)
+    (Path.home() / ".ray/auth_token").unlink()  # `ray up` creates one
     try:
         ray_up.run("up", config)
         assert health.wait_until_whole(_WHOLE_S_MAX) is not None
