@@ -36,7 +36,7 @@ def names_in(path):
 
 
 @contextmanager
-def head(token):
+def head(token, connections=1):
     """Yield the address of a server that uses TLS with this token, or that responds like plain gRPC without one."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     if token:
@@ -52,7 +52,7 @@ def head(token):
                 connection.sendall(bytes((0, 0, 0, 4, 0, 0, 0, 0, 0)))
 
     with socket.create_server(("127.0.0.1", 0)) as server:
-        (thread := threading.Thread(target=respond, daemon=True)).start()
+        (thread := threading.Thread(target=lambda: [respond() for _ in range(connections)], daemon=True)).start()
         yield f"127.0.0.1:{server.getsockname()[1]}"
         thread.join()
 
@@ -130,6 +130,14 @@ def test_a_node_joins_a_head_with_its_token_or_one_that_is_still_starting(enviro
         assert secure_node(["start", "--address", address], dict(environ)) == ["start", "--address", address]
     assert secure_node(["start", "--address", address], environ) == ["start", "--address", address]
     assert environ["RAY_USE_TLS"] == "1"
+
+
+@pytest.mark.long
+def test_a_name_that_the_heads_certificate_lacks_is_resolved(environ):
+    with head("token", connections=2) as address:
+        alias = address.replace("127.0.0.1", "127.1")
+        arguments = secure_node(["start", f"--address={alias}"], environ | {"RAY_AUTH_TOKEN": "token"})
+    assert arguments[-1] == f"--address={address}"
 
 
 @pytest.mark.long
