@@ -1,7 +1,7 @@
 """The context that a handler receives with each request: the client's connection and the gateway's services."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence, Set
+from collections.abc import Awaitable, Callable, Iterable, Sequence, Set
 from dataclasses import dataclass
 from typing import Final, Protocol
 
@@ -179,6 +179,14 @@ class Client(MetadataClient, Protocol):
 
     async def responses_sent(self, api_key: int, *, before: int) -> None:
         """Make a handler of the API wait until the responses to all requests before a position have been sent."""
+        ...
+
+    def admit_fetch(self, position: int) -> bool:
+        """Return whether the quota lets the fetch at ``position`` read records. If not, throttle the client."""
+        ...
+
+    def admit_records(self, position: int, sizes: Iterable[int]) -> bool:
+        """Count the records that the fetch has read, or throttle the client and return False if it must drop them."""
         ...
 
     def fetch_bytes_max(self, client_id: str) -> int:

@@ -1,7 +1,7 @@
 """Computes how long to delay a client that exceeds a byte-rate, request or connection quota (KIP-13, KIP-124, KIP-612).
 
 Usage is tracked in a ``Ledger``. An idle client may burst up to one quota window's worth of its quota. A client that
-uses more is throttled until the excess is paid off.
+uses more is throttled until the excess is paid off. ``throttling`` has the rules that keep this excess small.
 
 A quota applies per broker, which means all gateways of a node together. Once a second, each gateway therefore sends its
 usage to the others in a datagram, over Unix sockets in the run directory. If a datagram is lost, a client can exceed
@@ -21,6 +21,7 @@ from raylog.gateway.leaders.routing import RouteFollower
 from raylog.model.client_quotas import (
     CONNECTIONS,
     FETCHED_BYTES,
+    PRODUCED_BYTES,
     REQUEST_TIME,
     THROTTLE_S_MAX,
     Ledger,
@@ -34,6 +35,12 @@ _REQUEST_THROTTLE_S_MIN: Final = 0.05
 """Pausing a connection costs about as much as a request, so a pause must pay for many requests."""
 _TIMER_SLACK_S: Final = 0.01
 """A timer can fire slightly early. A client that opens one connection at a time must not lose the next to that."""
+_FETCH_EXCESS_S: Final = 1.0
+"""A response may exceed what is left of its quota by this much. The next pause is then below clients' timeouts."""
+_UNPAUSED_BYTES: Final = "unpaused_" + PRODUCED_BYTES
+"""The account that paces the Produce requests which no pause has preceded."""
+_UNPAUSED_SHARE: Final = 0.5
+"""Their share of an exceeded quota. The rest pays off the excess."""
 
 Account = tuple[str, Subject]
 """A quota's name, such as ``producer_byte_rate``, and the clients whose usage is counted together."""
@@ -61,6 +68,23 @@ class QuotaUsage:
         """Count produced or fetched bytes, and return the throttle time in seconds. It is 0 within the quota."""
         return min(THROTTLE_S_MAX, self._charge(quota, size_bytes))
 
+    def excess_s(self, quota: Quota) -> float:
+        """Return the throttle time of a byte-rate quota, without counting anything."""
+        return min(THROTTLE_S_MAX, max(0.0, self._debt_s(quota) - self._routes.index.quota_window_s))
+
+    def admit_unpaused(self, quota: Quota, size_bytes: int) -> float:
+        """Return how long a Produce request must wait that no pause has preceded, or 0 if it is admitted.
+
+        While the quota is exceeded, such requests together get a share of it. They must not wait for the excess to be
+        paid off, which the other producers can prevent for ever.
+        """
+        paced = quota._replace(key=_UNPAUSED_BYTES)
+        excess_s = self.excess_s(quota)
+        wait_s = min(excess_s, self.excess_s(paced))
+        if excess_s and not wait_s:
+            self._charge(paced, size_bytes / _UNPAUSED_SHARE)
+        return wait_s
+
     def charge_cpu(self, quota: Quota, cpu_s: float) -> float:
         """Count CPU time against a request quota, and return the throttle time in seconds. It is 0 within the quota.
 
@@ -78,7 +102,7 @@ class QuotaUsage:
         if quota is None:
             return Admission(0.0, is_accepted=True)
         delay_s_max = index.config.quota_window_size_seconds
-        debt_s = self._ledger.debt_s((quota.key, quota.subject), self._clock.monotonic())
+        debt_s = self._debt_s(quota)
         if debt_s + 1 / quota.rate - index.quota_window_s > delay_s_max + _TIMER_SLACK_S:
             return Admission(delay_s_max, is_accepted=False)
         return Admission(self._charge(quota, 1), is_accepted=True)
@@ -102,12 +126,18 @@ class QuotaUsage:
     def answer_bytes_max(self, user: str, client_id: str, limit_bytes: int) -> int:
         """Return the maximum size of a Fetch response for this client: ``limit_bytes``, or less if it has a quota.
 
-        The size is capped at one quota window's worth of bytes, because a larger response would get the client
-        throttled.
+        The size is capped at one quota window's worth of bytes, and at little more than what is left of them, because a
+        larger response would get all clients of the quota throttled for longer.
         """
         index = self._routes.index
         quota = index.quotas[FETCHED_BYTES].find(user, client_id) if FETCHED_BYTES in index.quotas else None
-        return limit_bytes if quota is None else int(min(limit_bytes, quota.rate * index.quota_window_s))
+        if quota is None:
+            return limit_bytes
+        left_s = max(0.0, index.quota_window_s - self._debt_s(quota))
+        return int(min(limit_bytes, quota.rate * min(index.quota_window_s, left_s + _FETCH_EXCESS_S)))
+
+    def _debt_s(self, quota: Quota) -> float:
+        return self._ledger.debt_s((quota.key, quota.subject), self._clock.monotonic())
 
     def _charge(self, quota: Quota, amount: float) -> float:
         """Count an amount in the quota's unit, and return the seconds by which the debt exceeds the allowed burst."""

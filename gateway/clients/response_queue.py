@@ -23,7 +23,9 @@ class PendingResponse:
         "api",
         "batches",
         "buffers",
+        "counted_bytes",
         "head",
+        "is_turned_away",
         "received_s",
         "request",
         "request_quota",
@@ -43,6 +45,10 @@ class PendingResponse:
         """The decoded request, until its response is ready."""
         self.batches = 0
         """The number of record batches in the request."""
+        self.counted_bytes = 0
+        """The part of a fetch's response that its quota has already counted."""
+        self.is_turned_away = False
+        """Whether a fetch gets no records because its quota is exceeded."""
         self.buffers: Sequence[Part] | None = None
         """The encoded response. None until it is ready, and empty if the request gets no response."""
         self.throttled_until_s = 0.0

@@ -4,10 +4,18 @@ The gateway responds without delay, reports the throttle time in the response, a
 client exceeds several quotas, the longest time applies.
 
 As in Kafka, a request quota counts neither authentication nor Produce requests with acks=0.
+
+A pause affects only one connection, and a client that times out opens another. These rules keep such clients within
+their byte rates, and the pauses of the others short:
+
+- As in Kafka, a fetch gets no records while its quota is exceeded, and its empty response is not counted.
+- A Produce request that no pause has preceded may have to wait in its socket (``QuotaUsage.admit_unpaused``).
+- A Produce request that is dropped as late is not counted.
+- A pause ends when its client has left, so that the connection is read to its end and closed.
 """
 
 import asyncio
-from collections.abc import Coroutine
+from collections.abc import Coroutine, Iterable
 from functools import partial
 from typing import Any, Final, Protocol
 
@@ -17,19 +25,27 @@ from raylog.gateway.clients.gates import AUTHENTICATION_APIS
 from raylog.gateway.clients.request_cost import Timed, measured_cost_s, transfer_cost_s
 from raylog.gateway.clients.response_queue import PendingResponse
 from raylog.gateway.clients.shared import SharedByClients
+from raylog.gateway.presence import Presence
 from raylog.gateway.registry import Response
 from raylog.model.client_quotas import FETCHED_BYTES, PRODUCED_BYTES, REQUEST_TIME, Quota, QuotaTable
+from raylog.model.errors import InvalidError
 from raylog.protocol.fetch_codec import FETCH_KEY, SHARE_FETCH_KEY
 from raylog.protocol.topic_produce import PRODUCE, TopicProduce
+from raylog.protocol.wire import RequestHead, request_head
 
 _FETCHES: Final = (FETCH_KEY, SHARE_FETCH_KEY)
 _KEYS: Final = (PRODUCED_BYTES, FETCHED_BYTES, REQUEST_TIME)
+_TURN_S: Final = 0.1
+"""Clients that were turned away resume at random within this time after their quota allows it, and before a consumer
+that was served. Otherwise the same one could always be first."""
+_FLEXIBLE_PRODUCE_VERSION: Final = 9
 
 
 class ThrottledClient(Protocol):
     """The part of a client connection that throttling uses."""
 
     user: str
+    presence: Presence
 
     @property
     def login(self) -> SaslAuthenticator | None: ...
@@ -53,6 +69,7 @@ class Throttle:
         "_quotas",
         "_shared",
         "_tables",
+        "_timer",
         "_was_limited",
         "client_id",
         "free_under",
@@ -65,6 +82,7 @@ class Throttle:
         self._clock = shared.services.clock
         self._paused_until_s = 0.0
         """When the current pause ends, or 0 if there is none."""
+        self._timer: asyncio.TimerHandle | None = None
         self._tables: dict[str, QuotaTable] | None = None
         self._quotas: dict[str, Quota] = {}
         """The quotas in ``_tables`` that apply to the user and ``client_id``, by name."""
@@ -85,7 +103,7 @@ class Throttle:
         ``began_s`` is the CPU time at which its decoding began, or 0 if that is unknown.
         """
         quotas, key = self._look_up(pending.head.client_id), pending.api.key
-        if key == PRODUCE and PRODUCED_BYTES in quotas:
+        if key == PRODUCE and PRODUCED_BYTES in quotas and not self._is_dropped(request):
             self.pause(pending, self._shared.quotas.charge_bytes(quotas[PRODUCED_BYTES], pending.size_bytes))
         if REQUEST_TIME not in quotas or self._is_exempt(key, request):
             return 0.0
@@ -93,6 +111,41 @@ class Throttle:
         now_s = self._clock.cpu_time()
         self._charge_cpu(pending, quota, now_s - began_s if began_s else 0.0, pending.size_bytes)
         return now_s
+
+    def holds_produce(self, start: memoryview, size_bytes: int) -> bool:
+        """Pause reading if a Produce request that no pause has preceded must wait, and return whether it must.
+        ``start`` is the part of the request that has arrived."""
+        try:
+            head = request_head(start)
+        except InvalidError:
+            return False
+        quota = self._look_up(head.client_id).get(PRODUCED_BYTES)
+        if quota is None or (self._client.presence.is_late(PRODUCE) and _expects_response(start, head)):
+            return False
+        wait_s = self._shared.quotas.admit_unpaused(quota, size_bytes)
+        if wait_s:
+            self._pause_for(self._shared.apis[PRODUCE].name, wait_s + self._drawn_turn_s())
+        return wait_s > 0
+
+    def admit_fetch(self, pending: PendingResponse) -> bool:
+        """Return whether a fetch may read records. If not, throttle the client."""
+        quota = self._look_up(pending.head.client_id).get(FETCHED_BYTES)
+        return quota is None or not self._turns_away(pending, quota, 0.0)
+
+    def admit_records(self, pending: PendingResponse, sizes: Iterable[int]) -> bool:
+        """Count the records that a fetch has read, or throttle the client and return False if they must be dropped.
+
+        That needs an excess of a whole window, from concurrent fetches. Otherwise a fetch from the bucket would always
+        lose against those that are served from memory.
+        """
+        quota = self._look_up(pending.head.client_id).get(FETCHED_BYTES)
+        if quota is None or not (size_bytes := sum(sizes)):
+            return True
+        if self._turns_away(pending, quota, self._shared.services.leaders.routes.index.quota_window_s):
+            return False
+        pending.counted_bytes = size_bytes  # now, so that the fetches that end in the same turn see them
+        self._shared.quotas.charge_bytes(quota, size_bytes)
+        return True
 
     def time_handler(self, pending: PendingResponse, response: Any, began_s: float) -> Any:
         """Count the call of a request's handler. Return its result, wrapped to count a coroutine's steps."""
@@ -105,8 +158,9 @@ class Throttle:
         """Count an encoded response, and set its throttle time. Encoding began at the CPU time ``began_s``."""
         quotas, head = self._look_up(pending.head.client_id), pending.head
         size_bytes = sum(map(len, pending.buffers or ()))
-        if head.api_key in _FETCHES and FETCHED_BYTES in quotas:
-            self.pause(pending, self._shared.quotas.charge_bytes(quotas[FETCHED_BYTES], size_bytes))
+        if head.api_key in _FETCHES and FETCHED_BYTES in quotas and not pending.is_turned_away:
+            excess_s = self._shared.quotas.charge_bytes(quotas[FETCHED_BYTES], size_bytes - pending.counted_bytes)
+            self.pause(pending, excess_s and excess_s + _TURN_S)
         if pending.request_quota is not None:
             now_s = self._clock.cpu_time()
             self._charge_cpu(pending, pending.request_quota, now_s - began_s, size_bytes)
@@ -118,27 +172,55 @@ class Throttle:
 
     def pause(self, pending: PendingResponse, throttle_s: float) -> None:
         """Stop reading the connection for this long, and report that in the request's response."""
-        if throttle_s <= 0:
-            return
+        if throttle_s > 0:
+            until_s = self._pause_for(pending.api.name, throttle_s)
+            pending.throttled_until_s = max(pending.throttled_until_s, until_s)
+
+    @property
+    def is_pausing(self) -> bool:
+        return self._timer is not None
+
+    def end_pause(self) -> None:
+        """End the current pause, early or not."""
+        assert self._timer is not None
+        self._timer.cancel()
+        self._timer, self._paused_until_s = None, 0.0
+        self._client.resume_requests()
+
+    def _pause_for(self, api_name: str, throttle_s: float) -> float:
+        """Begin or extend a pause, and return the time until which it lasts at least."""
         now_s = self._clock.monotonic()
         until_s = now_s + throttle_s
-        pending.throttled_until_s = max(pending.throttled_until_s, until_s)
-        if until_s <= self._paused_until_s:
-            return
-        self._shared.metrics.throttled_s.labels(pending.api.name).inc(until_s - max(now_s, self._paused_until_s))
-        was_paused, self._paused_until_s = self._paused_until_s > 0, until_s
-        if not was_paused:
-            self._client.pause_requests()
-            asyncio.get_running_loop().call_later(throttle_s, self._end_pause, until_s)
+        if until_s > self._paused_until_s:
+            self._shared.metrics.throttled_s.labels(api_name).inc(until_s - max(now_s, self._paused_until_s))
+            self._paused_until_s = until_s
+            if self._timer is None:
+                self._timer = asyncio.get_running_loop().call_later(throttle_s, self._pause_due, until_s)
+                self._client.pause_requests()
+        return until_s
 
-    def _end_pause(self, due_s: float) -> None:
+    def _pause_due(self, due_s: float) -> None:
         """Resume reading, unless the pause has been extended beyond ``due_s``."""
         until_s = self._paused_until_s
         if until_s > due_s:
-            asyncio.get_running_loop().call_later(until_s - self._clock.monotonic(), self._end_pause, until_s)
+            left_s = until_s - self._clock.monotonic()
+            self._timer = asyncio.get_running_loop().call_later(left_s, self._pause_due, until_s)
         else:
-            self._paused_until_s = 0.0
-            self._client.resume_requests()
+            self.end_pause()
+
+    def _turns_away(self, pending: PendingResponse, quota: Quota, excess_s_max: float) -> bool:
+        excess_s = self._shared.quotas.excess_s(quota)
+        if excess_s <= excess_s_max:
+            return False
+        pending.is_turned_away = True
+        self.pause(pending, excess_s + self._drawn_turn_s())
+        return True
+
+    def _drawn_turn_s(self) -> float:
+        return _TURN_S * (0.1 + 0.8 * self._shared.services.fetches.rng.random())
+
+    def _is_dropped(self, request: Any) -> bool:
+        return not self._is_exempt(PRODUCE, request) and self._client.presence.is_late(PRODUCE)
 
     def _look_up(self, client_id: str | None) -> dict[str, Quota]:
         tables = self._shared.services.leaders.routes.index.quotas
@@ -165,3 +247,9 @@ class Throttle:
         if pending.request_quota is not None:
             cpu_s = measured_cost_s(pending.api.key, self._clock.cpu_time() - began_s)
             self._shared.quotas.charge_cpu(pending.request_quota, cpu_s)
+
+
+def _expects_response(start: memoryview, head: RequestHead) -> bool:
+    """Return whether a Produce request begins with anything but a null transactional id and acks=0."""
+    unacknowledged = b"\0\0\0" if head.api_version >= _FLEXIBLE_PRODUCE_VERSION else b"\xff\xff\0\0"
+    return start[head.body_start : head.body_start + len(unacknowledged)] != unacknowledged

@@ -5,7 +5,7 @@ If other clients' unread responses have exhausted the memory budget, the fetch g
 (``answer_bytes_max``, or one batch). This bounds fetch memory without making any client wait for slow readers.
 """
 
-from collections.abc import Hashable
+from collections.abc import Hashable, Iterator
 
 from kio.schema.errors import ErrorCode
 
@@ -50,6 +50,8 @@ async def _serve(
         return FetchOutcome(context.head, NO_SESSION, ErrorCode.fetch_session_id_not_found)
     if not request.is_full and not subscription.topics:
         subscription.is_kept = False
+    if not context.client.admit_fetch(context.position):
+        return _throttled(context, request, session)
     if context.client.zone is not None and await redirects_fetch(context, context.client.zone, request, subscription):
         responses = subscription.refuse_all(ErrorCode.not_leader_or_follower)
         redirected = set(responses)
@@ -65,6 +67,8 @@ async def _serve(
     is_sparse = any(result.is_sparse for result in results.values())
     if is_sparse and not may_be_link(context.client.api_versions_version, fetch_context.version):
         await close_gaps(fetch_context, results)
+    if results and not context.client.admit_records(context.position, _record_bytes(results)):
+        return _throttled(context, request, session)
     # This follows the reads, because a partition's broker may change during them.
     if results and expects_one_broker(context.head, request, context.client.software[0]):
         for stray in context.client.redirector.check_records(results, request.max_wait_ms):
@@ -86,6 +90,18 @@ async def _serve(
     else:
         outcome.add_changes(subscription, results)
     return outcome
+
+
+def _throttled(context: RequestContext, request: RawFetch, session: FetchSession) -> FetchOutcome:
+    """Return a response without partitions. As in Kafka, it continues a session, but begins none."""
+    subscription = session.subscription
+    if request.is_full:
+        subscription.is_kept = False
+    return FetchOutcome(context.head, session.session_id if subscription.is_kept else NO_SESSION)
+
+
+def _record_bytes(results: dict[Subscribed, PartitionResult]) -> Iterator[int]:
+    return (len(result.records) for result in results.values())
 
 
 def _report_outcomes(

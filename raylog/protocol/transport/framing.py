@@ -100,6 +100,8 @@ class FrameProtocol(asyncio.BufferedProtocol):
         self.reads_to_end = False
         """Whether a backlog is still read after the peer has reset the connection. Writes are then dropped, because a
         failed write makes the transport discard what is unread."""
+        self.screens_frames = False
+        """Whether ``frame_admitted`` is called."""
         self._has_backlog = False
         self._is_reset = False
         self._is_transport_paused = False
@@ -125,6 +127,13 @@ class FrameProtocol(asyncio.BufferedProtocol):
     def frame_received(self, frame: bytes | memoryview) -> None:
         """Handle a complete frame, without its size prefix. An exception closes the connection."""
         raise TypeError(f"{type(self).__name__} must implement frame_received")
+
+    def frame_admitted(self, start: memoryview, size_bytes: int) -> bool:
+        """Return whether to take the next frame, of which ``start`` has arrived. That view is valid only in this call.
+
+        If a subclass returns False, it must have paused reading. The hook is called again afterwards.
+        """
+        return True
 
     def frame_announced(self, size_bytes: int) -> bool:
         """Return whether to start receiving a frame that is too large for the receive buffer. This hook is called once
@@ -570,6 +579,8 @@ class FrameProtocol(asyncio.BufferedProtocol):
                 body = start + SIZE_BYTES
                 if not 0 <= size <= self._max_frame_bytes:
                     self._refuse(size)
+                elif self.screens_frames and not self.frame_admitted(self._small_view[body:end], size):
+                    break
                 elif body + size <= end:
                     start = body + size
                     frame = self._small_view[body:start].tobytes()

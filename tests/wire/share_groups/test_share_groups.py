@@ -6,11 +6,13 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from itertools import pairwise
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from kio.schema.errors import ErrorCode
 
+from raylog.gateway.clients.connection import ClientConnection
 from raylog.gateway.fetch.share_sessions import ShareSessions
 from raylog.gateway.handlers import share_fetch
 from raylog.model.errors import InvalidError
@@ -34,6 +36,18 @@ def test_a_member_reads_and_acknowledges(cluster, make_topic, new_group, join) -
     assert offsets(acquire(member, (0, 0, 9, ACCEPT))) == [*range(10, 15)]
     assert member.codes((0, 10, 14, ACCEPT, RELEASE, ACCEPT, REJECT, ACCEPT)) == [ErrorCode.none]
     assert [(offset, count) for _, offset, count, _ in acquire(member)] == [(11, 2)]
+
+
+def test_a_fetch_over_its_quota_acknowledges_but_acquires_nothing(cluster, make_topic, new_group, join) -> None:
+    topic = make_topic(cluster)(1)
+    produce(cluster, topic, numbered(5))
+    member = join(new_group(), topic)
+    assert offsets(acquire(member)) == [*range(5)]
+    produce(cluster, topic, numbered(5, 5))
+    with patch.object(ClientConnection, "admit_fetch", return_value=False):
+        ((partition,),) = (each.partitions for each in member.fetch_answer((0, 0, 4, ACCEPT)).responses)
+    assert (partition.acknowledge_error_code, partition.acquired_records) == (0, ())
+    assert [(offset, count) for _, offset, count, _ in acquire(member)] == [(offset, 1) for offset in range(5, 10)]
 
 
 def test_only_a_sessions_first_response_lists_partitions_without_records(cluster, make_topic, new_group, join) -> None:

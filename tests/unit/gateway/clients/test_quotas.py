@@ -4,8 +4,10 @@ import asyncio
 import sys
 from dataclasses import replace
 from datetime import timedelta
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import patch
 
 import pytest
 from kio.schema.errors import ErrorCode
@@ -92,6 +94,8 @@ def test_a_fetch_response_is_limited_to_one_window_of_quota():
     assert quotas.answer_bytes_max("u", "c", 10**6) == 1000 * WINDOW_S
     assert quotas.answer_bytes_max("u", "c", 50) == 50
     assert quotas.answer_bytes_max("u", "other", 10**6) == 10**6
+    charge(quotas, CONSUME, "u", "c", 1000 * (WINDOW_S - 2))
+    assert quotas.answer_bytes_max("u", "c", 10**6) == 3000
 
 
 @pytest.mark.parametrize("cpu_s", [0.001, 0.05])
@@ -244,6 +248,47 @@ async def test_a_consumer_over_its_quota_is_throttled(world):
     assert records_of(answer) == {("t", 0): batch(0, size=2000)}
     assert timedelta(seconds=9) < answer.throttle_time < timedelta(seconds=11)
     assert leader.requests[0].max_bytes == 100 * WINDOW_S
+
+
+async def prepare_consumers(world):
+    """Serve one batch under a quota. Return the log, and a function that adds seconds to the quota's debt."""
+    script = Log()
+    script.append(0, batch(0, size=2000))
+    await world.leader(1, script)
+    await world.topic("t", [1])
+    await set_quotas(world, (("client-id", "eager"),), consumer_byte_rate=1e6)
+    return script, partial(world.gateway._server._shared.quotas.pay, (CONSUME, ("", "eager")))
+
+
+async def eager_client(world):
+    client = await world.client()
+    client.client_id = "eager"
+    return client
+
+
+@pytest.mark.parametrize("epoch", [-1, 0])
+async def test_a_full_fetch_over_its_quota_gets_no_partitions_and_no_session_and_is_not_counted(world, epoch):
+    _, pay = await prepare_consumers(world)
+    debt_s = pay(1000)
+    answer = await (await eager_client(world)).ask(fetch({("t", 0): 0}, epoch=epoch))
+    assert (answer.error_code, answer.responses, answer.session_id) == (ErrorCode.none, (), 0)
+    assert answer.throttle_time > timedelta(0) and pay(0) <= debt_s
+
+
+@pytest.mark.parametrize("is_read", [False, True], ids=["before the read", "after the read"])
+async def test_a_session_gets_the_records_that_its_quota_has_withheld(world, is_read):
+    script, _ = await prepare_consumers(world)
+    client = await eager_client(world)
+    session_id = (await client.ask(fetch({("t", 0): 1}, epoch=0, max_wait_ms=0))).session_id
+    script.append(0, batch(1))
+    usage = world.gateway._server._shared.quotas
+    with patch.object(usage, "excess_s", side_effect=[0.0, 100.0] if is_read else [100.0]):
+        answer = await client.ask(replace(fetch({}, epoch=1), session_id=session_id))
+    assert (answer.responses, answer.session_id) == ((), session_id) and answer.throttle_time > timedelta(0)
+    (connection,) = (each for each in world.gateway._server._connections if each._throttle.is_pausing)
+    connection._throttle.end_pause()
+    answer = await client.ask(replace(fetch({}, epoch=2), session_id=session_id))
+    assert records_of(answer) == {("t", 0): batch(1)}
 
 
 async def set_long_window(world, entity, **quotas):
