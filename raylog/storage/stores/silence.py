@@ -1,7 +1,6 @@
 """Tells the controller when a process gets no responses from the bucket. The controller might not notice otherwise,
 because the outage may affect only that process's node."""
 
-import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Final
@@ -9,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 from raylog.model.controller_calls import ControllerClient
 from raylog.model.errors import NotFoundError, RaylogError, RetryError
 from raylog.model.runtime.clock import Clock
+from raylog.model.runtime.patience import PatientTimeout
 from raylog.storage.stores.object_store import ObjectStore
 
 if TYPE_CHECKING:
@@ -23,9 +23,9 @@ _NO_KEY: Final = "is-there-a-bucket"
 
 
 async def is_responsive(store: ObjectStore) -> bool:
-    """Return whether the bucket responds promptly to this process."""
+    """Return whether the bucket responds promptly to this process. A stall of its event loop does not count."""
     try:
-        async with asyncio.timeout(_PROBE_TIMEOUT_S):
+        async with PatientTimeout(_PROBE_TIMEOUT_S):
             await store.head(_NO_KEY)
     except NotFoundError:
         return True

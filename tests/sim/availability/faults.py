@@ -180,7 +180,8 @@ class Faults:
 
     def _cut_power(self, nodes: Sequence[str]) -> Expectation:
         """A machine without power resets no connection. No client may wait for Ray to declare it dead."""
-        cluster, seen_s = self._cluster, self._rng.choice((3.0, 15.0, _RAY_DECLARES_DEAD_S, _RAY_DECLARES_DEAD_S))
+        cluster = self._cluster
+        seen_s = _RAY_DECLARES_DEAD_S if len(nodes) > 1 else self._rng.choice((3.0, 15.0, _RAY_DECLARES_DEAD_S))
         for node in nodes:
             for other in ("clients", *self._shape.nodes):
                 cluster.network.silence(node, other, FOR_EVER_S)

@@ -167,10 +167,13 @@ async def loaded_beacons(run: Run) -> None:
 
 async def stranded_target(run: Run) -> None:
     """Move partitions to leaders that have lost the bucket, noticed or not, and that can start on no other node."""
-    cluster, node = run.cluster, run.rng.choice(run.shape.nodes[1:])
+    cluster, part = run.cluster, run.world.parts[0]
     await _become_idle(run)
     metadata = cluster.controller.role._parts.metadata
-    target = next(id_ for id_, process in cluster.leaders.items() if process.node == node)
+    source = metadata.durable.topic(part.topic).partitions[part.index].leader_id
+    workers = [id_ for id_, process in cluster.leaders.items() if process.node != cluster.controller.node]
+    target = run.rng.choice([id_ for id_ in workers if id_ != source])
+    node = cluster.leaders[target].node
     cluster.bucket.cut_off(node, 30.0)
     if int(run.seed.rpartition("/")[2]) % 2:
         await cluster.seat.call("report_silent_bucket", node)
