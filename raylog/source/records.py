@@ -51,15 +51,21 @@ async def list_offsets(
     ``broker`` must lead the partitions. An offset of -1 means that no such record exists. Raises RetryError or
     InvalidError.
     """
+    return listed_offsets(await source.ask(offsets_request(times_ms), lowest=1, highest=6, broker=broker))
+
+
+def offsets_request(times_ms: Mapping[Place, int]) -> ListOffsetsRequest:
     parts = [
         (place, ListOffsetsPartition(partition_index=i32(place[1]), timestamp=i64(time_ms)))
         for place, time_ms in sorted(times_ms.items())
     ]
     topics = [ListOffsetsTopic(name=name, partitions=own) for name, own in by_topic(parts)]
-    request = ListOffsetsRequest(
+    return ListOffsetsRequest(
         replica_id=broker_id(-1), isolation_level=i8(0), topics=tuple(topics), timeout=NO_THROTTLE
     )
-    response = await source.ask(request, lowest=1, highest=6, broker=broker)
+
+
+def listed_offsets(response: Any) -> dict[Place, int | ErrorCode]:
     return {
         (topic.name, part.partition_index): part.offset if part.error_code is ErrorCode.none else part.error_code
         for topic in response.topics

@@ -179,7 +179,10 @@ def _run(command: list[str], *, cwd: Path, bootstrap: str = "", registry: str = 
 @pytest.fixture(scope="session")
 def kafka() -> Iterator[KafkaServer]:
     """Apache Kafka itself, for all modules: each has topics and groups of its own."""
-    with KafkaServer(libraries=download(), heap="512m", is_short_lived=True) as server:
+    share_state = {
+        f"share.coordinator.state.topic.{name}": "1" for name in ("replication.factor", "min.isr", "num.partitions")
+    }
+    with KafkaServer(libraries=download(), heap="512m", is_short_lived=True, settings=share_state) as server:
         yield server
 
 

@@ -2,12 +2,16 @@
 
 import asyncio
 
+import pytest
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
+from raylog.model.limits import Limits
+from raylog.model.limits.links import LinkLimits
 from tests.harness.cluster import running
 from tests.harness.source_transactions import try_transactions
 from tests.harness.transactions import transactional
+from tests.wire.links import test_recreated, test_share_groups
 from tests.wire.links.conftest import link_topics
 from tests.wire.links.test_failback import expect_same, keep_source
 
@@ -56,3 +60,20 @@ def test_kafka_streams_goes_on_here_where_it_was(kafka, java, tmp_path):
     with running(tmp_path) as target:
         link_topics(target, kafka.bootstrap, "java-streams-.*")
         java("Clients", target.bootstrap, "streams-moved")
+
+
+def test_a_topic_that_kafka_creates_again_is_not_mixed_into_the_copy(kafka, tmp_path):
+    test_recreated.create(kafka, "again")
+    test_recreated.write(kafka, "again", "old", 10)
+    with running(tmp_path) as target:
+        link = link_topics(target, kafka.bootstrap, "again")
+        test_recreated.until_copied(target, "again", 10)
+        test_recreated.recreate(kafka, "again")
+        test_recreated.expect_fault(target, link, "again")
+
+
+@pytest.mark.parametrize("moves", [test_share_groups.promote_and_fail_back, test_share_groups.start_here_and_move_back])
+def test_a_share_group_keeps_its_waiting_records(kafka, tmp_path, moves):
+    test_recreated.create(kafka, moves.__name__, "delete")
+    with running(tmp_path, limits=Limits(links=LinkLimits(report_s=0.05, look_s=0.5, quiet_s=0.1))) as target:
+        moves(kafka, target, moves.__name__)

@@ -9,6 +9,7 @@ import asyncio
 import struct
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
+from functools import partial
 from itertools import chain
 from typing import Any, Final, NamedTuple
 
@@ -16,6 +17,7 @@ from kio.schema.errors import ErrorCode
 from kio.static.protocol import Payload
 
 from raylog.coordination.internal import ClientRequest
+from raylog.coordination.messages import JOINING
 from raylog.coordination.refusals import refusal
 from raylog.coordination.transactions import responses as transactions
 from raylog.leader.context import LeaderContext
@@ -210,6 +212,8 @@ def _ask(leader: LeaderContext, call: Call, name: str, request: Any) -> Awaitabl
     ask: Callable[..., Awaitable[Any]] = leader.links.groups.ask
     if key in _TRANSACTION_APIS:
         ask = leader.coordinators.transactions.ask
+    elif key == Api.SHARE_GROUP_HEARTBEAT and request.member_epoch == JOINING and leader.links.sources.links():
+        ask = partial(leader.links.groups.shares.join, request.subscribed_topic_names or ())
     elif key in _NEVER_LINKED:
         ask = groups.ask
     try:

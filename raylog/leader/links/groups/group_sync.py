@@ -18,6 +18,7 @@ from raylog.coordination.coordinator import GroupCoordinator
 from raylog.coordination.internal import group_partition
 from raylog.coordination.messages import OffsetToCommit
 from raylog.coordination.records import Home
+from raylog.coordination.share.group import ShareGroup
 from raylog.leader.links.groups import source_offsets
 from raylog.leader.links.groups.group_state import MOVABLE_STATES, GroupState, is_consumer, shown, state_of
 from raylog.leader.links.groups.groups import LinkedGroups, LocalGroup
@@ -31,6 +32,7 @@ from raylog.model.links import Link, LinkedGroup
 from raylog.model.routing import GroupsTopic
 from raylog.model.runtime.logs import fields
 from raylog.model.runtime.tasks import gather
+from raylog.protocol.kafka.groups import ListedGroup
 from raylog.protocol.layouts import is_writable
 from raylog.source.records import Place
 
@@ -304,6 +306,8 @@ class GroupSync:
         """The latest status by link and group, least recently checked first."""
         self._version = -1
         """The version of the topic and link metadata with which all groups were last checked."""
+        self._shares_version = -1
+        """The version of the links with which the offsets of share groups were last copied."""
         self.rounds = 0
         """The number of complete rounds over all groups."""
 
@@ -362,22 +366,28 @@ class GroupSync:
             return
         await self._groups.topics.refresh()
         version = min(self._groups.topics.version, self._groups.sources.version)
+        shares_version = self._groups.sources.version
         for link, source in self._sources.items():
-            groups = self._groups.of(link).union(await self._listed(source), self._checks.returning(link))
+            listed = await self._listed(source)
+            shares = {group.group_id for group in listed if group.group_type.lower() == ShareGroup.type}
+            if source.silent_since_s is None:
+                await self._groups.shares.sync(link, shares)
+            others = {group.group_id for group in listed} - shares
+            groups = self._groups.of(link).union(others, self._checks.returning(link))
             for key in [key for key in self._reports if key[0] == link and key[1] not in groups]:
                 del self._reports[key]
             keys = [(link, group_id) for group_id in sorted(groups)]
             for start in range(0, len(keys), _CONCURRENCY_MAX):
                 await self._check_groups(keys[start : start + _CONCURRENCY_MAX])
-        self._version = version
+        self._version, self._shares_version = version, shares_version
         await self._report()
 
-    async def _listed(self, source: SourceState) -> list[str]:
-        """Return the ids of the groups in a link's source cluster, or an empty list if that cluster is unavailable.
+    async def _listed(self, source: SourceState) -> list[ListedGroup]:
+        """Return the groups in a link's source cluster, or an empty list if that cluster is unavailable.
         Also records in ``source`` whether it is unavailable, and since when."""
         now_s = self._clock.monotonic()
         try:
-            found: list[str] = [group.group_id for group in await self._groups.source.groups(source.link)]
+            found = await self._groups.source.groups(source.link)
         except RetryError as error:
             if source.silent_since_s is None:
                 source.silent_since_s = now_s
@@ -401,7 +411,7 @@ class GroupSync:
     async def _report(self) -> None:
         leader_id, reports = self._environment.leader_id, list(self._reports.values())
         given_up = await self._controller.report_linked_groups(
-            leader_id, self._log_epoch, self._version, self._offsets_version(), reports
+            leader_id, self._log_epoch, self._version, min(self._offsets_version(), self._shares_version), reports
         )
         for source in self._sources.values():
             source.is_given_up = source.link in given_up

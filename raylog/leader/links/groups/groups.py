@@ -32,6 +32,7 @@ from raylog.leader.environment import Environment
 from raylog.leader.links.groups import source_offsets
 from raylog.leader.links.groups.group_state import own_request
 from raylog.leader.links.groups.homes import HERE, GroupHomes, LinkedTopics
+from raylog.leader.links.groups.share_offsets import ShareOffsets
 from raylog.leader.links.groups.source_coordinators import SourceCoordinators
 from raylog.leader.links.groups.source_group import Phase, SourceGroup
 from raylog.leader.links.transactions import LinkedTransactions
@@ -226,6 +227,7 @@ class LinkedGroups:
         self.source = SourceCoordinators(sources, environment.clock, environment.rng)
         self.consumers = SourceConsumers(self.source, self.topics)
         self.homes = GroupHomes(sources, self.topics, self.source)
+        self.shares = ShareOffsets(environment, own, sources, self.topics, self.source, peers)
         self._transactions = transactions
         self._groups: dict[str, tuple[GroupCoordinator, SourceGroup]] = {}
         """Groups that a source cluster coordinates, or soon will, each with the local coordinator instance that

@@ -44,6 +44,7 @@ from raylog.protocol.kafka.offsets import (
     OffsetFetchResponsePartitions,
     TxnOffsetCommitRequest,
 )
+from raylog.protocol.kafka.share_groups import AlterShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequest
 from raylog.protocol.values import i32, ms64
 from raylog.source.cluster import GROUPS, RETRIABLE_COORDINATOR_ERRORS, SourceCluster
 from raylog.source.records import Place
@@ -60,10 +61,12 @@ class SourceRequest(NamedTuple):
 
 
 _VERSIONS: Final[Mapping[int, tuple[int, int]]] = {
+    AlterShareGroupOffsetsRequest.__api_key__: (0, 0),
     ConsumerGroupDescribeRequest.__api_key__: (0, 1),
     ConsumerGroupHeartbeatRequest.__api_key__: (0, 1),
     DeleteGroupsRequest.__api_key__: (0, 2),
     DescribeGroupsRequest.__api_key__: (4, 6),
+    DescribeShareGroupOffsetsRequest.__api_key__: (0, 0),
     HeartbeatRequest.__api_key__: (3, 4),
     JoinGroupRequest.__api_key__: (2, 9),
     LeaveGroupRequest.__api_key__: (3, 5),
@@ -181,7 +184,7 @@ class SourceCoordinators:
         While that coordinator is unavailable, this retries for up to ``patience_s`` seconds and then raises RetryError.
 
         If the source does not support ConsumerGroupDescribe (KIP-848), such a request gets GROUP_ID_NOT_FOUND, and the
-        link is added to ``classic_only``.
+        link is added to ``classic_only``. Without share groups, DescribeShareGroupOffsets gets UNSUPPORTED_VERSION.
         """
         give_up_s = self._clock.monotonic() + patience_s
         for pause_s in backoff(self._rng, 1.0):
@@ -189,6 +192,8 @@ class SourceCoordinators:
                 try:
                     return await self._ask(source, event)
                 except InvalidError:
+                    if isinstance(event.request, DescribeShareGroupOffsetsRequest):
+                        return refusal(event.request, ErrorCode.unsupported_version)
                     if not isinstance(event.request, ConsumerGroupDescribeRequest):
                         raise
                     self.classic_only.add(link)

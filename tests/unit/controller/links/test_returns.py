@@ -95,6 +95,19 @@ async def test_link_deletion_waits_for_the_source_to_catch_up(linked):
     await ending
 
 
+async def test_a_promotion_waits_for_the_last_copy_of_share_offsets(linked):
+    await report_groups(linked)
+    await linked.report()
+    promotion = linked.promote()
+    await linked.until(lambda: linked.is_held)
+    await linked.report(is_ready=True)
+    await linked.until(lambda: not linked.topic.link)
+    await linked.report()
+    assert not promotion.done()
+    await report_groups(linked)
+    await promotion
+
+
 async def test_an_abandoned_source_stays_abandoned_after_a_controller_restart(linked):
     await linked.report(fault="The source is away.")
     promotion = linked.promote(When.FORCED)
