@@ -159,10 +159,11 @@ async def _create_missing(context: RequestContext, names: Sequence[str], *, may_
         if (created := context.services.broker.topics_in_creation.get(name)) is not None:
             await created.wait()
     missing = [name for name in names if name not in context.table.topics and name not in errors]
+    is_enabled = may_create and context.routes.index.config.auto_create_topics_enable
+    if not is_enabled or len(missing) > context.services.broker.limits.request_changes_max:
+        return errors
     # A topic that still existed when the request was authorized has not been checked for CREATE permission.
-    missing = [name for name in missing if context.may_create(name)]
-    is_within_limit = 0 < len(missing) <= context.services.broker.limits.request_changes_max
-    if is_within_limit and may_create and context.routes.index.config.auto_create_topics_enable:
+    if missing := [name for name in missing if context.may_create(name)]:
         errors |= await create_topics(context, missing, mutation_quota(context, is_strict=True))
     return errors
 

@@ -38,9 +38,10 @@ class GatewayLimits:
     wide_bytes_max: int = 128 * MIB
     """Maximum estimated memory of the requests with over 4,000 entries, such as partitions or names, that a gateway
     serves at a time. Above this, further such requests wait. Only a consumer's new partitions count."""
-    response_bytes_max: int = 256 * MIB
+    response_bytes_max: int = 384 * MIB
     """Maximum size of a response, other than one with records or Metadata. A request whose response would be larger
-    gets UNKNOWN_SERVER_ERROR."""
+    gets UNKNOWN_SERVER_ERROR. Describing a topic's settings takes 2 KB, 4 KB with synonyms and 12 KB with
+    documentation."""
     request_changes_max: int = 20_000
     """Maximum number of topics, ACLs, quota entities or credentials that one request creates, extends or deletes. A
     request with more gets POLICY_VIOLATION, as it does in Kafka above 10,000. Metadata then auto-creates no topic."""
