@@ -20,6 +20,7 @@ from confluent_kafka import (
 )
 from confluent_kafka.admin import AdminClient, ConfigResource, ConfigSource, NewTopic
 
+from raylog.actors import batch_tasks
 from raylog.cli.main import run
 from raylog.client.cluster import Cluster
 from raylog.client.connection import ask
@@ -34,6 +35,7 @@ from tests.harness.load import until
 from tests.harness.log_reader import whole_log
 from tests.harness.share_member import ShareMember
 from tests.harness.transactions import transactional, wait_for_markers
+from tests.wire.test_export import without_ray
 from tests.wire.test_groups_in_copies import WAITING, committed, received, work
 
 LIMITS = Limits(compaction=CompactionLimits(interval_s=3600.0, cleaning_bytes=1))
@@ -313,11 +315,12 @@ def test_apache_kafka_admits_only_the_clients_of_a_secured_cluster(tmp_path: Pat
         until(lambda: end_offset(bootstrap, "plain", login("admin")) == 22, "the marker is written")
 
 
-def test_a_share_group_continues_in_apache_kafka(tmp_path: Path) -> None:
+def test_a_share_group_continues_in_apache_kafka(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(batch_tasks, "ray_copier", without_ray)
     with running(tmp_path / "raylog", leaders_per_class=1, default_wal="object") as cluster:
         work(cluster)
         for _ in range(2):  # the second export replaces what the first has added
-            export(cluster, tmp_path / "kafka")
+            assert run(["export", "--to", str(tmp_path / "kafka"), "-b", cluster.bootstrap]) == 0
     with apache_kafka(tmp_path / "kafka", lambda at: end_offset(at, "jobs", {}) == 10) as bootstrap:
         assert committed(SimpleNamespace(bootstrap=bootstrap)) == (5, "note")
         member = ShareMember(bootstrap, "workers", "jobs", version=1)

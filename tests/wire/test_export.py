@@ -11,27 +11,33 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from confluent_kafka import Producer, TopicPartition
+from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, OffsetSpec
 
 from raylog.actors import batch_tasks
 from raylog.bucket.source import Source
 from raylog.cli.copies import export as export_command
 from raylog.cli.main import run
+from raylog.coordination.live_groups import LiveGroups
 from raylog.export.copier import StoreCopier
 from raylog.export.export_folder import ExportFolder
 from raylog.export.export_run import ExportRun
 from raylog.export.exporter import Exporter
 from raylog.model.ids import LeaderId
 from raylog.model.limits import Limits
+from raylog.model.routing import GroupsTopic
 from raylog.model.runtime.clock import SystemClock, system_random
+from raylog.protocol.batches.batch import headers
+from raylog.protocol.batches.records import read_pairs
 from raylog.storage import common_moment
 from raylog.storage.stores.store_url import open_store
 from tests.harness.cluster import PATIENCE_S, InProcessCluster
+from tests.harness.load import until
 from tests.harness.standby import fill
-from tests.harness.transactions import transactional, wait_for_markers
+from tests.harness.transactions import markers_held, transactional, wait_for_markers
 from tests.unit.export.samples import offsets
 from tests.wire.test_restore import seldom_flushed
+from tests.wire.test_wal_changes import are_in, set_wal
 
 pytestmark = pytest.mark.long
 
@@ -135,12 +141,14 @@ def test_a_followed_cluster_is_exported_to_its_last_record(shared_cluster, new_t
         assert offsets(tmp_path / "kafka-logs" / f"{topic}-{number}") == list(range(records // 2 + 1))
 
 
+def without_ray(_address, url, _folder):
+    """Replace ``ray_copier``, to copy in this process."""
+    return nullcontext(SimpleNamespace(copy=lambda job: batch_tasks._copy(url, job), jobs_at_once=1))
+
+
 @pytest.fixture
 def export(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     """Run the command without Ray. Return its exit status and the offsets of ``orders``."""
-
-    def without_ray(_address, url, _folder):
-        return nullcontext(SimpleNamespace(copy=lambda job: batch_tasks._copy(url, job), jobs_at_once=1))
 
     def export(*options: str) -> tuple[int, list[int]]:
         code = run(["export", "--to", str(tmp_path / "kafka"), *options])
@@ -186,3 +194,26 @@ def test_following_ends_at_a_signal_and_then_has_the_last_records(unflushed, exp
 
     monkeypatch.setattr(export_command, "note", note)
     assert export("-b", unflushed.bootstrap, "--follow") == (0, list(range(15)))
+
+
+def test_an_export_has_the_offsets_of_a_commit_in_progress_and_none_beyond_the_end(make_cluster, export, tmp_path):
+    cluster = make_cluster(default_wal="object", leaders_per_class=1)
+    set_wal(cluster.bootstrap, GroupsTopic, "file")
+    until(lambda: are_in(cluster, [GroupsTopic], "file"), "the two kinds of coordinator have different leaders")
+    cluster.create_topic("orders", 2, {})
+    fill(cluster, "orders", 10, [0, 1])
+    producer = transactional(cluster.bootstrap, "payer")
+    with Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "billing"}) as consumer:
+        consumer.commit(offsets=[TopicPartition("orders", 1, 99)], asynchronous=False)
+        producer.begin_transaction()
+        read = [TopicPartition("orders", 0, 7)]
+        producer.send_offsets_to_transaction(read, consumer.consumer_group_metadata(), PATIENCE_S)
+    with markers_held(cluster):
+        producer.commit_transaction(PATIENCE_S)
+        assert export("-b", cluster.bootstrap)[0] == 0
+    groups = LiveGroups()
+    for path in sorted(tmp_path.glob("kafka/__consumer_offsets-*/*.log")):
+        for header in headers(data := path.read_bytes()):
+            for _, key, value in read_pairs(data, header):
+                groups.replay(key, value)
+    assert {number: one.offset for _, number, one in groups.offsets["billing"].items()} == {0: 7, 1: 10}
