@@ -9,7 +9,7 @@ from dataclasses import replace
 from kio.schema.errors import ErrorCode
 
 from raylog.controller.admin.audit_topic import check_audit_settings
-from raylog.controller.admin.topics import Decision, Refused, Replicas, add_partitions, wal_class_of
+from raylog.controller.admin.topics import Decision, Refused, Replicas, add_partitions, check_dedicated, wal_class_of
 from raylog.controller.metadata.entities import TopicState
 from raylog.controller.metadata.records import (
     BrokersConfigured,
@@ -80,6 +80,8 @@ def _alter_topic(state: MetadataState, rules: ClusterRules, alteration: ConfigAl
     if configs == topic.configs:
         return ()
     check_audit_settings(topic, configs)
+    if topic_config.wants_dedicated_leaders(configs) and not topic_config.wants_dedicated_leaders(topic.configs):
+        check_dedicated(state, rules, len(topic.partitions))
     configured = TopicConfigured(topic_id=topic.topic_id, configs=configs)
     if configs.get(WAL, "").strip() == topic.configs.get(WAL, "").strip():
         return (configured,)

@@ -14,7 +14,7 @@ from typing import NamedTuple
 from kio.schema.errors import ErrorCode
 
 from raylog.controller.metadata.entities import TopicState
-from raylog.controller.metadata.indexes import collision_key
+from raylog.controller.metadata.indexes import Trait, collision_key
 from raylog.controller.metadata.records import (
     PartitionsAdded,
     Record,
@@ -132,6 +132,8 @@ def create_topic(
         configs = _checked_configs(topic.configs)
         check_capacity(state, rules, count)
     dedicated = topic_config.wants_dedicated_leaders(configs)
+    if dedicated:
+        check_dedicated(state, rules, count)
     placement = place(state, rules, wal_class_of(rules, configs), count, dedicated=dedicated)
     created = TopicCreated(
         topic_id=topic_id,
@@ -194,6 +196,8 @@ def add_partitions(
         check_replicas(state, replicas)
     check_capacity(state, rules, total - present)
     dedicated = topic_config.wants_dedicated_leaders(topic.configs)
+    if dedicated:
+        check_dedicated(state, rules, total - present)
     own = state.leaders_of(topic.topic_id)
     # A topic keeps its WAL class even if the default has changed.
     placement = place(state, rules, state.wal_class(topic), total - present, dedicated=dedicated, own=own)
@@ -252,6 +256,17 @@ def check_capacity(state: MetadataState, rules: ClusterRules, added: int) -> Non
             ErrorCode.policy_violation,
             f"The cluster has {present} partitions, and {added} more would exceed its maximum: delete topics, or raise "
             f"the limit controller.cluster_partitions_max ({rules.cluster_partitions_max}).",
+        )
+
+
+def check_dedicated(state: MetadataState, rules: ClusterRules, added: int) -> None:
+    """Raise Refused if ``added`` more partitions with a leader process each would exhaust the nodes' memory."""
+    wanted = added + sum(len(topic.partitions) for topic in state.topics_with(Trait.DEDICATED))
+    if wanted > rules.node_dedicated_max * max(1, len(rules.nodes)):
+        raise Refused(
+            ErrorCode.policy_violation,
+            f"{wanted} partitions would each need a leader process: use raylog.leader=shared, add nodes, or raise the "
+            f"limit controller.node_dedicated_max ({rules.node_dedicated_max} for each node).",
         )
 
 

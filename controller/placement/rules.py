@@ -22,6 +22,7 @@ class ClusterRules:
     leaders_per_class: int
     topic_partitions_max: int
     cluster_partitions_max: int = ControllerLimits().cluster_partitions_max
+    node_dedicated_max: int = ControllerLimits().node_dedicated_max
     broker_configs: dict[str, str] = field(default_factory=dict)
     """The broker settings from the configuration file, and the recorded ones that it omits. Dynamic settings override
     them."""
@@ -36,6 +37,7 @@ class ClusterRules:
         rules = cls(
             topic_partitions_max=limits.topic_partitions_max,
             cluster_partitions_max=limits.cluster_partitions_max,
+            node_dedicated_max=limits.node_dedicated_max,
             **settings,
         )
         if rules.default_wal not in rules.wal_classes:

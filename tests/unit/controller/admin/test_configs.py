@@ -1,12 +1,13 @@
 """IncrementalAlterConfigs as the controller decides it."""
 
+from dataclasses import replace
 from uuid import UUID
 
 import pytest
 from kio.schema.errors import ErrorCode
 
 from raylog.controller.admin.configs import alter_configs
-from raylog.controller.admin.topics import Refused
+from raylog.controller.admin.topics import Refused, add_partitions, create_topic
 from raylog.controller.metadata.records import (
     BrokerRegistered,
     BrokersConfigured,
@@ -17,7 +18,7 @@ from raylog.controller.metadata.records import (
 )
 from raylog.controller.metadata.state import MetadataState
 from raylog.controller.placement.rules import ClusterRules
-from raylog.model.admin import ConfigAlteration, ConfigChange
+from raylog.model.admin import ConfigAlteration, ConfigChange, NewTopic
 
 RULES = ClusterRules(wal_classes=("file", "object"), default_wal="file", leaders_per_class=1, topic_partitions_max=9)
 TOPIC = UUID(int=5)
@@ -39,6 +40,22 @@ def state():
 def alter(state, key, op, value, name="orders", resource_type=2):
     changes = (ConfigChange(key=key, op=op, value=value),)
     return alter_configs(state, RULES, ConfigAlteration(resource_type=resource_type, name=name, changes=changes))
+
+
+def test_no_request_starts_more_dedicated_leaders_than_the_nodes_may_have(state):
+    rules, dedicated = replace(RULES, node_dedicated_max=2), {"raylog.leader": "dedicated"}
+    for record in create_topic(
+        state, rules, NewTopic(name="own", partitions=2, configs=dedicated), UUID(int=6)
+    ).records:
+        state.apply(record)
+    change = ConfigChange(key="raylog.leader", op=SET, value="dedicated")
+    for request in (
+        lambda: create_topic(state, rules, NewTopic(name="more", partitions=1, configs=dedicated), UUID(int=7)),
+        lambda: add_partitions(state, rules, "own", 3),
+        lambda: alter_configs(state, rules, ConfigAlteration(resource_type=2, name="orders", changes=(change,))),
+    ):
+        with pytest.raises(Refused, match="node_dedicated_max"):
+            request()
 
 
 def test_a_topics_settings_are_set_deleted_added_to_and_taken_from(state):
