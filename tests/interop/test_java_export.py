@@ -210,6 +210,7 @@ def apache_kafka(folder: Path, is_serving: Callable[[str], bool], **client_setti
     broker = ExportedKafka(
         logs=folder,
         libraries=download(),
+        parent=folder.parent,  # keeps the broker's log if the test fails
         heap="512m",
         client_settings=client_settings,
         is_short_lived=True,
@@ -321,8 +322,13 @@ def test_a_share_group_continues_in_apache_kafka(tmp_path: Path, monkeypatch: py
         work(cluster)
         for _ in range(2):  # the second export replaces what the first has added
             assert run(["export", "--to", str(tmp_path / "kafka"), "-b", cluster.bootstrap]) == 0
-    with apache_kafka(tmp_path / "kafka", lambda at: end_offset(at, "jobs", {}) == 10) as bootstrap:
-        assert committed(SimpleNamespace(bootstrap=bootstrap)) == (5, "note")
+
+    def has_offset(bootstrap: str) -> bool:
+        with suppress(KafkaException):  # the coordinator may still be loading
+            return bool(committed(SimpleNamespace(bootstrap=bootstrap)) == (5, "note"))
+        return False
+
+    with apache_kafka(tmp_path / "kafka", has_offset) as bootstrap:
         member = ShareMember(bootstrap, "workers", "jobs", version=1)
         member.member_id = uuid_text(uuid.uuid4())
         with closing(member.join().connection):
