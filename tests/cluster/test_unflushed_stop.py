@@ -30,6 +30,7 @@ def test_a_stop_names_the_leaders_that_have_not_flushed(cluster, start_raylog, t
 
     start_raylog(*options)
     load.check(read_all(node.bootstrap, "load"))
+    wal.rename(tmp_path / "unmounted")  # otherwise a replacement would flush in time
     for leader in cluster.processes("LeaderActor"):
         leader.send_signal(signal.SIGSTOP)
     failed = cluster.raylog(*stop, check=False)
