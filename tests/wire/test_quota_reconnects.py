@@ -134,7 +134,8 @@ def test_producers_share_their_quota_and_their_pauses_stay_short(timeouts_s):
     async def scenario(cluster):
         await prepare(cluster, PRODUCED_BYTES)
         shares, longest_pause_s = await measure(cluster, produce, timeouts_s)
-        assert 0.9 <= sum(shares) <= 1.1 and min(shares) > 0, shares
+        # A request that is admitted just before its client gives up is counted, although it gets no response.
+        assert 0.8 <= sum(shares) <= 1.1 and min(shares) > 0, shares
         assert longest_pause_s <= 2 * BURST_S
 
     simulate(scenario)
