@@ -44,8 +44,8 @@ class ControllerLimits:
     and requests fail with POLICY_VIOLATION. Existing topics, internal topics and a standby cluster's copies are not
     affected. A partition takes about 7 KiB, summed over the controller, its leader process and one gateway."""
     node_dedicated_max: int = 64
-    """Maximum number of partitions with ``raylog.leader=dedicated``, for each node of the cluster. Each has a process of
-    over 100 MiB. A request for more gets POLICY_VIOLATION."""
+    """Maximum number of partitions with ``raylog.leader=dedicated``, for each node of the cluster. Each has a process
+    of over 100 MiB. A request for more gets POLICY_VIOLATION."""
     request_partitions_max: int = 100_000
     """Maximum number of partitions that one request may create, unless ``controller.topic_partitions_max`` is higher. A
     request for more creates none, and gets POLICY_VIOLATION, as it does in Kafka above 10,000."""
