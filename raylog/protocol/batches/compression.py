@@ -4,6 +4,8 @@ against compression bombs.
 It reads what Kafka reads, and the framings that ``has_kafkas_framing`` tells apart. Snappy data is either raw
 (librdkafka, Go) or in xerial framing (Java): an 8-byte magic, two version numbers, then blocks that each have a 4-byte
 length.
+
+gzip is read with zlib-ng, which is as strict as the consumers' zlib. ISA-L accepts Huffman codes that zlib rejects.
 """
 
 import struct
@@ -13,6 +15,7 @@ from typing import Final
 
 import lz4.frame
 import pyarrow as pa
+from zlib_ng import zlib_ng
 
 from raylog.model.errors import CorruptError
 from raylog.model.runtime.buffers import Buffer
@@ -87,7 +90,7 @@ def plain_chunks(codec: int, data: Buffer, *, max_bytes: int) -> Iterator[bytes]
             size_bytes += len(chunk)
             _check_size(max(size_bytes, (count - _SPARE_CHUNKS) * CHUNK_BYTES_MIN), max_bytes)
             yield chunk
-    except (OSError, ValueError, RuntimeError, zlib.error) as error:
+    except (OSError, ValueError, RuntimeError, zlib_ng.error) as error:  # type: ignore[misc]
         raise CorruptError(f"Records compressed with {CODEC_NAMES[codec]} cannot be read: {error}.") from error
 
 
@@ -154,7 +157,7 @@ def _gzip_chunks(view: memoryview, chunk_bytes: int) -> Iterator[bytes]:
     """Read each member. As in Java, whatever follows the last gzip member is ignored."""
     at, is_gzip = 0, _has_at(view, 0, _GZIP_MAGIC)
     while at < len(view) and (not is_gzip or _has_at(view, at, _GZIP_MAGIC)):
-        member = zlib.decompressobj(_GZIP_OR_ZLIB_WINDOW_BITS)
+        member = zlib_ng.decompressobj(_GZIP_OR_ZLIB_WINDOW_BITS)
         while not member.eof:
             part = view[at : at + _GZIP_INPUT_BYTES]
             chunk = member.decompress(part, chunk_bytes)
