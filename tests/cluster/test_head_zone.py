@@ -2,7 +2,7 @@
 
 import os
 import signal
-from contextlib import closing
+from contextlib import chdir, closing
 from pathlib import Path
 
 import pytest
@@ -22,10 +22,11 @@ _TEN_SECONDS = 5000
 """``busy`` needs at least that long for so many records, which is longer than a takeover does."""
 
 
-def _start(cluster: RayCluster, folder: Path, run_dir: str, settings: str = "") -> None:
+def _start(cluster: RayCluster, folder: Path, run_dir: str, settings: str = "", store_options: str = "") -> None:
     config = folder / "raylog.toml"
     config.write_text(f"run_dir = '{folder / run_dir}'\n{settings}\n")
-    where = ("--address", cluster.address, "--store", str(folder / "bucket"), "--listen", "127.0.0.1:9092")
+    store = f"{(folder / 'bucket').as_uri()}{store_options}"
+    where = ("--address", cluster.address, "--store", store, "--listen", "127.0.0.1:9092")
     cluster.raylog("start", *where, "--metrics", "", "--spares", "0", "--config", str(config))
 
 
@@ -120,6 +121,33 @@ def test_the_standby_serves_until_the_head_returns_or_is_replaced(cluster: RayCl
         until(lambda: not marker.exists(), "the old standby stands aside")
         for topic, load in {TOPIC: work.load, **loads}.items():
             load.check(read_all(head.bootstrap, topic))
+
+
+def test_the_standby_serves_while_the_head_lacks_the_bucket(cluster: RayCluster, tmp_path: Path) -> None:
+    """Only the head's processes find the brake's file, because its path is relative to their working directory."""
+    (tmp_path / "head").mkdir()
+    with chdir(tmp_path / "head"):
+        a = cluster.add_node("a", is_head=True, zone="a")
+    b, c = (cluster.add_node(zone, zone=zone) for zone in "bc")
+    _start(cluster, tmp_path, "run", "leaders = 1", "?brake=bucket-brake")
+    wait_for_standby(b.bootstrap, state="ready")
+    brake = tmp_path / "head" / "bucket-brake"
+    with busy(b.bootstrap, c.bootstrap, a.bootstrap) as work:
+        on_head, controller = _busy_leaders(a, b), set(a.roles("ControllerActor"))
+        gateways = _pids("GatewayActor", a, b, c)
+
+        brake.write_text("600000")
+        wait_for_takeover(b.bootstrap, a.port)
+        _wait_for_guests(on_head, b)
+        work.goes_on(500)
+        until(lambda: not controller & _pids("ControllerActor", a), "the fenced controller has exited", LOOKS)
+
+        brake.unlink()
+        wait_for_standby(b.bootstrap, state="ready")
+        until(lambda: a.port in broker_ports(b.bootstrap).values(), "the head's broker is back", LOOKS)
+        work.goes_on(500)
+        assert _pids("GatewayActor", a, b, c) == gateways
+    work.load.check(read_all(b.bootstrap, TOPIC))
 
 
 def test_the_standby_disturbs_no_leader_and_can_be_removed(cluster: RayCluster, tmp_path: Path) -> None:
