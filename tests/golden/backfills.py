@@ -4,7 +4,8 @@ from dataclasses import replace
 
 from raylog.leader_log.log_state import LogSnapshot
 from raylog.model.ids import Lsn, TopicPartition
-from raylog.storage.backfill_format import BackfillStep, KafkaSegment, decisions_entry, decode_decisions
+from raylog.storage.backfill_entry import decisions_entry, decode_decisions
+from raylog.storage.backfill_format import BackfillStep, KafkaSegment
 from raylog.storage.data_object import SlotMeta, decode_meta, encode_meta
 from raylog.storage.slot_events import BackfillChanged
 from raylog.storage.slot_format import SlotKind

@@ -21,7 +21,7 @@ from raylog.model.runtime.logs import RoleLogger, fields
 from raylog.model.runtime.tasks import wait_and_discard
 from raylog.protocol.batches.batch import headers
 from raylog.storage.append_times import NO_PARTITION
-from raylog.storage.backfill_format import BACKFILL_ENTRY
+from raylog.storage.backfill_entry import BACKFILL_ENTRY
 from raylog.storage.wals.wal import Wal
 from raylog.storage.wals.wal_entry import WalEntry
 

@@ -41,7 +41,8 @@ from raylog.partition.outcomes import PlacedBatch
 from raylog.partition.partition import Partition
 from raylog.protocol.batches.batch import headers
 from raylog.storage.append_times import AS_BEFORE, NO_PARTITION, second_of
-from raylog.storage.backfill_format import BACKFILL_ENTRY, BackfillStep, decode_decisions
+from raylog.storage.backfill_entry import BACKFILL_ENTRY, decode_decisions
+from raylog.storage.backfill_format import BackfillStep
 from raylog.storage.data_object import SlotMeta, decode_meta, encode_meta
 from raylog.storage.fenced_log import FencedLog
 from raylog.storage.identity import ensure_identity

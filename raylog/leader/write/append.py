@@ -27,7 +27,8 @@ from raylog.protocol.batches.batch import BatchHeader
 from raylog.protocol.batches.markers import EndMarker
 from raylog.protocol.batches.record_scan import RecordSummary
 from raylog.storage.append_times import tick
-from raylog.storage.backfill_format import BackfillStep, decisions_entry
+from raylog.storage.backfill_entry import decisions_entry
+from raylog.storage.backfill_format import BackfillStep
 from raylog.storage.reference import URGENT, Reference
 from raylog.storage.slot_events import TakeOver
 from raylog.storage.store_clock import StoreClock

@@ -10,7 +10,7 @@ from raylog.model.runtime.buffers import Buffer
 class WalEntry:
     """One WAL entry: the batches of one append to a partition, the adoption of a moved partition (``is_take_over``), or
     a note on the following batches: their time (``raylog.storage.append_times``) or their part in a backfill
-    (``raylog.storage.backfill_format``).
+    (``raylog.storage.backfill_entry``).
 
     Concatenated, the ``parts`` are whole record batches with their offsets, or the encoded adoption or note.
     ``epoch`` is the writer's log epoch if the entry was recovered from a file WAL.
