@@ -182,7 +182,9 @@ def kafka() -> Iterator[KafkaServer]:
     share_state = {
         f"share.coordinator.state.topic.{name}": "1" for name in ("replication.factor", "min.isr", "num.partitions")
     }
-    with KafkaServer(libraries=download(), heap="512m", is_short_lived=True, settings=share_state) as server:
+    with KafkaServer(
+        libraries=download(), heap="512m", is_short_lived=True, settings=share_state | {"group.share.enable": "true"}
+    ) as server:
         yield server
 
 

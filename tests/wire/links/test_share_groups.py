@@ -1,6 +1,8 @@
 """A share group's waiting records are delivered wherever its members move: before or after a promotion, and back."""
 
+from base64 import urlsafe_b64encode
 from contextlib import closing, contextmanager
+from uuid import uuid4
 
 import pytest
 from confluent_kafka import Producer
@@ -34,7 +36,8 @@ def write(cluster, topic, value, count):
 @contextmanager
 def member_of(cluster, topic, group=None):
     """By default, the group has the topic's name."""
-    member = ShareMember(cluster.bootstrap, group or topic, topic)
+    member = ShareMember(cluster.bootstrap, group or topic, topic, version=1)
+    member.member_id = urlsafe_b64encode(uuid4().bytes).decode().rstrip("=")  # Kafka parses it as its own Uuid
     with closing(member.connection) as connection:
         find = {"key_type": 0, "coordinator_keys": (topic,)}
         until(lambda: not connection.ask(10, 4, "FindCoordinator", **find).coordinators[0].error_code, "it is found")
