@@ -13,7 +13,7 @@ from typing import Final
 
 from raylog.model.config import ClusterConfig, HostPort
 from raylog.model.errors import InvalidError
-from raylog.model.protections import Protection, Protections, present_in
+from raylog.model.protections import AUTHENTICATION, Protection, Protections, present_in
 from raylog.model.security import KEYS_URL, OPEN, SCRAM_DIGESTS, ListenerSecurity
 from raylog.model.settings import listener_keys as keys
 from raylog.model.settings.listener_keys import ADVERTISED, CONTROLLER_NAMES, LISTENERS, PROTOCOL_MAP
@@ -37,13 +37,20 @@ def listeners_of(config: ClusterConfig) -> tuple[Listener, ...]:
 def protections_of(
     settings: Mapping[str, str], defaults: ListenerSecurity, waived: Iterable[Protection] = ()
 ) -> Protections:
-    """Return the protections of a cluster with these broker settings and cluster-wide security settings. The
-    ``listeners`` setting names each listener's protocol, and thereby waives what the protocols lack."""
+    """Return the protections of a cluster with these broker settings and cluster-wide security settings.
+
+    The ``listeners`` setting names each listener's protocol, and thereby waives what the protocols lack. It cannot
+    waive all authentication, because Kafka's sample configuration and many others name a plaintext listener.
+    """
     named = named_listeners(settings, defaults)
     present = present_in([each.security for each in named] or [defaults])
-    explicit = {*waived, *((Protection.SASL, Protection.TLS) if named else ())}
+    explicit = set(waived)
+    if named and present & AUTHENTICATION:
+        explicit |= {Protection.SASL, Protection.TLS}
     if Protection.TLS in explicit - present or any(name.endswith(keys.CLIENT_AUTH) for name in settings):
         explicit.add(Protection.CLIENT_CERTIFICATES)
+    if named:
+        explicit.add(Protection.TLS)
     return Protections(present=present, waived=frozenset(explicit))
 
 

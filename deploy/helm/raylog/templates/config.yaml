@@ -59,7 +59,7 @@ listener.name.{{ $name }}.ssl.client.auth: required
 {{- end }}
 {{- end }}
 {{- else }}
-{{- /* A named plaintext listener would let forgotten values open a bucket that requires authentication. */}}
+{{- /* A named plaintext listener would let forgotten values drop the TLS that a bucket requires. */}}
 {{- $_ = set $settings "listen" "0.0.0.0:9092" }}
 {{- end }}
 {{- if .Values.schemaRegistry.enabled }}
