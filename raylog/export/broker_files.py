@@ -80,7 +80,11 @@ def finish_folder(exporter: Exporter, static: Mapping[str, str], *, now_ms: int)
     ends = {(log.topic, log.number): log.end_offset for log in logs.values()}
     added = group_records(exporter, now_ms=now_ms)
     for number, own in added.offsets.items():
-        ends[GroupsTopic, number] = _extend_log(exporter, logs[f"{GroupsTopic}-{number}"], own, now_ms)
+        log = logs[f"{GroupsTopic}-{number}"]
+        ends[GroupsTopic, number] = _extend_log(exporter, log, own, now_ms)
+        if number in added.replaced:
+            starts[GroupsTopic, number] = log.end_offset
+            remove_below(folder.log(log.folder), log.end_offset)
     left_out: list[LeftOut] = []
     static = static or metadata.retention_defaults.broker_configs or {}
     settings = cluster_settings(in_force(static, metadata.broker_configs, metadata.own_broker_configs), left_out)
@@ -135,6 +139,7 @@ def _extend_log(exporter: Exporter, log: LogCopy, added: Sequence[KeyValue], now
     if added:
         state = log.source.snapshot()
         with KafkaLog(exporter.folder.log(log.folder), log.partition.topic_id, log.rules) as copied:
+            copied.start_segment(log.end_offset)
             _append(copied, added, log.end_offset, max(0, log.source.epochs.latest), now_ms)
             end_offset = log.end_offset + len(added)
             copied.finish(end_offset, producers=state.producers, epochs=state.leader_epochs, now_ms=now_ms)

@@ -3,6 +3,9 @@ were.
 
 Raylog keeps two things in record types that Kafka skips: share groups' positions, and the offsets of transactions whose
 commit is in progress. A position may also lie beyond the end of its partition's copy, if clients were still running.
+
+Kafka cannot load Raylog's other records of share groups, such as a member's tombstone without one for its assignment.
+A log that has any is therefore written again without them.
 """
 
 from collections import defaultdict
@@ -13,7 +16,7 @@ from raylog.bucket.coordinator_logs import Commits, Replayable, Transactions, co
 from raylog.coordination.effects import KeyValue, Place
 from raylog.coordination.inheritance import share_positions
 from raylog.coordination.live_groups import LiveGroups
-from raylog.coordination.records import OffsetKey, Part, encode_key, encode_offset
+from raylog.coordination.records import GroupKey, OffsetKey, Part, decode_key, encode_key, encode_offset
 from raylog.coordination.share.group import ShareGroup
 from raylog.coordination.state_log import Replay
 from raylog.export.exporter import Exporter, LogCopy
@@ -32,6 +35,8 @@ class GroupRecords:
 
     offsets: defaultdict[int, list[KeyValue]] = field(default_factory=lambda: defaultdict(list))
     share_state: defaultdict[int, list[KeyValue]] = field(default_factory=lambda: defaultdict(list))
+    replaced: set[int] = field(default_factory=set)
+    """The partitions of ``__consumer_offsets`` whose records in ``offsets`` replace the copied ones."""
 
 
 def group_records(exporter: Exporter, *, now_ms: int) -> GroupRecords:
@@ -39,6 +44,10 @@ def group_records(exporter: Exporter, *, now_ms: int) -> GroupRecords:
     found, commits = GroupRecords(), Commits(transaction_states(exporter))
     for log in [log for log in exporter.logs.values() if log.topic == GroupsTopic]:
         groups, added = _replayed(exporter, log, LiveGroups()), found.offsets[log.number]
+        copied = [record for _, record in _copied_records(exporter, log)]
+        if len(kept := [record for record in copied if not _is_of_share_group(record)]) < len(copied):
+            added += kept
+            found.replaced.add(log.number)
         added += _changed_offsets(exporter, groups, Place(GroupsTopic, log.number), commits)
         for group in groups.groups.values():
             if isinstance(group, ShareGroup) and (positions := list(_exported_positions(exporter, group))):
@@ -72,15 +81,25 @@ def _exported_positions(exporter: Exporter, group: ShareGroup) -> Iterator[Group
             yield one.within(log.end_offset)
 
 
+def _is_of_share_group(record: KeyValue) -> bool:
+    return isinstance(key := decode_key(record.key), GroupKey) and key.group_type == ShareGroup.type
+
+
 def _replayed[S: Replayable](exporter: Exporter, log: LogCopy, state: S) -> S:
-    """Replay the copy of a coordinator's log into ``state``. The coordinator keeps that log short."""
-    folder, replay = exporter.folder.log(log.folder), Replay()
+    replay = Replay()
+    for offset, record in _copied_records(exporter, log):
+        replay.add(offset, *record)
+    for record in replay.records.values():
+        state.replay(*record)
+    return state
+
+
+def _copied_records(exporter: Exporter, log: LogCopy) -> Iterator[tuple[int, KeyValue]]:
+    """Yield the records in the copy of a coordinator's log, with their offsets. The coordinator keeps it short."""
+    folder = exporter.folder.log(log.folder)
     for base_offset in segment_offsets(folder):
         data = segment_file(folder, base_offset, LOG).read_bytes()
         for header in headers(data):
             for offset, key, value in () if header.control else read_pairs(data, header):
                 if log.log_start_offset <= offset < log.end_offset and key is not None:
-                    replay.add(offset, key, value)
-    for record in replay.records.values():
-        state.replay(*record)
-    return state
+                    yield offset, KeyValue(key, value)

@@ -114,10 +114,14 @@ class KafkaLog:
 
         Roll an empty segment at that offset, and write the producer snapshot and the leader epoch checkpoint.
         """
-        if self._segment is None or self._segment.size_bytes or self._segment.base_offset != end_offset:
-            self._roll(end_offset)
+        self.start_segment(end_offset)
         write_text(self._folder / LEADER_EPOCHS, leader_epochs(epochs))
         segment_file(self._folder, end_offset, SNAPSHOT).write_bytes(encode_producers(producers, now_ms=now_ms))
+
+    def start_segment(self, base_offset: int) -> None:
+        """Make an empty segment at ``base_offset`` the active one."""
+        if self._segment is None or self._segment.size_bytes or self._segment.base_offset != base_offset:
+            self._roll(base_offset)
 
     def _base_for(self, header: BatchHeader) -> int:
         """Return the base offset for a new segment that starts with this batch.
