@@ -90,8 +90,9 @@ def promote_and_fail_back(source, target, topic):
     with_backlog(source, topic)
     name = link_topics(target, source.bootstrap, topic)
     keep_source(target, name, topic)
+    expected = ([b"done"] * 5 + [b"waiting"] * 15)[start_of(source, topic) :]  # Kafka's start offset can lag
     with member_of(target, topic) as member:
-        assert work(member, 15) == [b"waiting"] * 15
+        assert work(member, len(expected)) == expected
     write(target, topic, "later", 7)
     expect_same(source, target, topic)
     until(lambda: copied(target, topic).source_end_offset == 27, "the controller knows that the source has caught up")
