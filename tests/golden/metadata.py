@@ -205,7 +205,7 @@ OF_VERSION_17: list[Record] = [
 def _newer(key: str) -> dict[str, Callable[[bytes], bytes]]:
     return {
         "slot": newer_slot,
-        "records": with_meta(lambda meta: meta.replace(b'{"version":16,', b'{"version":99,'), key),
+        "records": with_meta(lambda meta: meta.replace(b'{"version":1', b'{"version":9'), key),
         "type": with_meta(lambda meta: meta.replace(b'"type":"', b'"type":"future_', 1), key),
     }
 
@@ -275,6 +275,14 @@ METADATA = [
         read=_slot_records,
         value=ALL_QUOTAS,
         write=lambda: slot(SlotKind.APPEND, SLOT, b"", encode_records(ALL_QUOTAS)),
+        newer=_newer(SLOT_KEY),
+    ),
+    Golden(
+        file="metadata-slot-v17.bin",
+        section="Metadata records",
+        read=_slot_records,
+        value=OF_VERSION_17,
+        write=lambda: slot(SlotKind.APPEND, SLOT, b"", encode_records(OF_VERSION_17)),
         newer=_newer(SLOT_KEY),
     ),
     Golden(

@@ -22,6 +22,7 @@ def test_seeds_vary_every_property_and_most_can_upload():
     names = [each.name for each in fields(Shape)]
     fixed = {name for name in names if all(getattr(shape, name) == getattr(shapes[0], name) for shape in shapes)}
     of_scenarios = {"disk_bytes", "clock_offsets_s", "wal_waiting_bytes_max", "wal_commit_bytes_max"}
+    of_scenarios.add("has_local_volumes")
     assert fixed == {"is_checked", "object_policy", *of_scenarios}
     assert {each for shape in shapes for each in shape.operations} == set(Operation)
     assert sum(shape.has_zones and "object" in shape.wal_classes for shape in shapes) >= len(shapes) / 2
