@@ -12,7 +12,7 @@ from raylog.leader.environment import Environment
 from raylog.leader.flush.flush_path import FlushPath
 from raylog.leader.write.append import Appender
 from raylog.model.ids import LogEpoch, Lsn
-from raylog.storage.slot_events import WalPosition
+from raylog.storage.slot_events import WalPosition, closing_events
 from raylog.storage.wals.file_wal import FileWal
 from raylog.storage.wals.wal import Wal
 from raylog.storage.wals.zone_wal import ZoneWal
@@ -60,11 +60,12 @@ class WalSweeper:
         if isinstance(self._wal, FileWal):
             self._wal.sweep(is_last=True)
         elif isinstance(self._wal, ZoneWal):
-            await self._replace_last_objects(self._wal)
+            await self._replace_last_objects(self._wal, is_last=True)
 
-    async def _replace_last_objects(self, wal: ZoneWal) -> None:
+    async def _replace_last_objects(self, wal: ZoneWal, *, is_last: bool = False) -> None:
         """Write and flush an entry without records. Fencing needs the objects that were newest at the last flush, so
-        only another write and another slot let the WAL delete them."""
+        only another write and another slot let the WAL delete them. The last such slot ends the log, so it must be a
+        closing slot too."""
         if self._appender.last_lsn != self._tick_lsn:
             self._records_lsn = self._appender.last_lsn
         if not wal.holds_entries(self._records_lsn):
@@ -74,7 +75,9 @@ class WalSweeper:
             async with asyncio.timeout(_BUCKETS_S_MAX):
                 await wal.wait_for_all_buckets(lsn)
         if self._appender.last_lsn == lsn:  # otherwise, later records bring a slot of their own
-            written = self._flush.buffer.add_event(WalPosition(epoch=self._epoch, lsn=lsn), lsn)
+            position = WalPosition(epoch=self._epoch, lsn=lsn)
+            for event in closing_events(position) if is_last else [position]:
+                written = self._flush.buffer.add_event(event, lsn)
             self._flush.flusher.poke()
             await asyncio.shield(written)
             with suppress(TimeoutError):

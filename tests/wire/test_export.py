@@ -177,6 +177,15 @@ def test_an_export_has_the_unflushed_records(unflushed, export, source: str) -> 
     assert export(*options) == (0, list(range(10)))
 
 
+def test_a_stopped_cluster_with_a_zones_wal_is_exported_from_its_bucket(make_cluster, export, tmp_path: Path) -> None:
+    buckets = ",".join((tmp_path / zone).as_uri() for zone in "abc")
+    cluster = make_cluster(wal={"zones": f"zones:{buckets}", "object": "object:"}, default_wal="zones")
+    cluster.create_topic("orders", 1, {})
+    fill(cluster, "orders", 10, [0])
+    cluster.stop()
+    assert export("--store", cluster.store_url) == (0, list(range(10)))
+
+
 def test_the_bucket_of_a_crashed_cluster_is_exported_only_on_request(unflushed, export, capsys, monkeypatch) -> None:
     monkeypatch.setattr(common_moment, "PATIENCE_S", 0.5)
     with unflushed.without_leaders(unflushed.leader_ids):
