@@ -43,11 +43,24 @@ _WORDS: Final = {
 
 def lacking_protections(original: MetadataState, own: Protections) -> frozenset[Protection]:
     """Return the protections that ``original`` requires, and that ``own`` neither has nor waives."""
-    required = original.protections
-    if required is None:
-        is_open = original.requires_authentication and not own.present & AUTHENTICATION
-        required = frozenset({Protection.SASL} if is_open else ())
-    return required - own.present - own.waived
+    return _required(original, own.present) - own.present - own.waived
+
+
+def _required(original: MetadataState, present: frozenset[Protection]) -> frozenset[Protection]:
+    """Without a record, a cluster with users or ACLs needs SASL, unless ``present`` has another authentication."""
+    if original.protections is not None:
+        return original.protections
+    return frozenset({Protection.SASL} if original.requires_authentication and not present & AUTHENTICATION else ())
+
+
+def remembered_by_branch(then: MetadataState, now: MetadataState, parent_url: str) -> RetentionDefaultsSet:
+    """Return the record with which a branch of the state ``then`` begins. It also has the protections that its parent
+    has gained since, because those now guard the same records."""
+    configs, gained = then.retention_defaults.configs, now.protections
+    if gained:
+        protections = encode_protections(_required(then, gained) | gained)
+        configs = (UNKNOWN_RETENTION if configs is None else configs) | {RECORDED_AS: protections}
+    return RetentionDefaultsSet(bucket=then.retention_defaults.bucket or location_of(parent_url), configs=configs)
 
 
 def protection_error(original: MetadataState, own: Protections, subject: str) -> str | None:

@@ -26,8 +26,9 @@ from raylog.bucket.parent_link import check_parent_link
 from raylog.bucket.present import Present, flushed_present
 from raylog.bucket.snapshot import begin_logs, log_ends, read_past, references
 from raylog.bucket.source import Source
+from raylog.controller.admin.remembered import remembered_by_branch
 from raylog.controller.metadata.new_ids import new_cluster_id
-from raylog.controller.metadata.records import Record, RetentionDefaultsSet, encode_records
+from raylog.controller.metadata.records import Record, encode_records
 from raylog.deletion.history import NOT_KEPT, keep_history
 from raylog.deletion.intents import are_retained
 from raylog.model.errors import AlreadyExistsError, CorruptError, InvalidError, NotFoundError, RetryError
@@ -39,7 +40,6 @@ from raylog.model.runtime.clock import Clock, Random
 from raylog.model.runtime.tasks import wait_and_discard
 from raylog.storage.checkpoint import NO_WRITER, Checkpoint, write_checkpoint
 from raylog.storage.fenced_log import MAX_IN_FLIGHT
-from raylog.storage.identity import location_of
 from raylog.storage.in_parallel import in_parallel
 from raylog.storage.key_set import KeySet
 from raylog.storage.keys import (
@@ -118,8 +118,9 @@ async def create_branch(
         step("writing the branch")
         cluster_id = new_cluster_id(rng)
         records = metadata_of_branch(source.metadata, cluster_id, kept)
-        if not source.metadata.retention_defaults.bucket:
-            records.append(RetentionDefaultsSet(bucket=location_of(parent.url), configs=None))
+        remembered = remembered_by_branch(source.metadata, now.metadata, parent.url)
+        if remembered != source.metadata.retention_defaults:
+            records.append(remembered)
         link = ParentLink(number=begun.number, url=parent.url, keys=keys, cluster_id=source.metadata.cluster_id)
         unsure = begun.unsure if at_ms is None else unflushed.unsure
         await _write(target, begun, begun.unsure - unsure, link, records, kept, clock, rng)

@@ -14,6 +14,7 @@ from raylog.model.security import ListenerSecurity
 from tests.harness.cluster import PATIENCE_S
 from tests.harness.load import assert_eventually
 from tests.harness.standby import OFTEN, ends, status
+from tests.wire.test_branch_parents import later_time
 
 SASL = {"security": ListenerSecurity(sasl=True), "broker_configs": {"super.users": "User:admin"}}
 NO_SASL = {"waived": [Protection.SASL]}
@@ -80,6 +81,20 @@ def test_a_copy_of_a_secured_cluster_opens_only_on_request(start, tmp_path, kind
         start("copy", **options)
     copy = start("copy", **options, **NO_SASL)
     assert_eventually(lambda: error_for_anonymous(copy) is None, "the open copy serves the topic")
+
+
+@pytest.mark.long
+def test_a_branch_from_before_its_parent_was_secured_opens_only_on_request(start, tmp_path):
+    original, url = start(), (tmp_path / "copied").as_uri()
+    assert run(["branch", "history", original.store_url, "--keep", "1h"]) == 0
+    write(original)
+    while_open = later_time()
+    original.stop()
+    start(**SASL).stop()
+    assert run(["branch", "create", original.store_url, url, "--at", while_open]) == 0
+    with pytest.raises(RefusedDeploymentError, match="requires SASL"):
+        start("copy", store_url=url)
+    assert error_for_anonymous(start("copy", store_url=url, **NO_SASL)) is None
 
 
 @pytest.mark.long
