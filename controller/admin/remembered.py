@@ -33,6 +33,8 @@ _SYNONYMS: Final[Mapping[str, tuple[str, ...]]] = {
     **{name: (name,) for name in (*_BROKER_LIMITS, "raylog.audit.enable")},
 }
 """The broker settings that decide each remembered value."""
+_ENFORCES_ACLS: Final = "allow.everyone.if.no.acl.found"
+"""Remembered only without authentication, where it is what turns the ACLs on. Elsewhere, omitting it denies more."""
 _WORDS: Final = {
     Protection.SASL: ("SASL", "--sasl", "--no-sasl"),
     Protection.CLIENT_CERTIFICATES: ("client certificates", "--tls-client-ca FILE", "--tls-client-ca ''"),
@@ -102,7 +104,10 @@ def _extent(name: str, configs: Mapping[str, str]) -> float:
 def inherit_settings(context: Context, recorded: Mapping[str, str], *, is_copy: bool) -> None:
     """Put into effect the ``recorded`` broker settings that the configuration omits."""
     rules = context.rules
-    if inherited := inherited_settings(recorded, rules.broker_configs, is_copy=is_copy):
+    inherited = inherited_settings(recorded, rules.broker_configs, is_copy=is_copy)
+    if _ENFORCES_ACLS not in rules.broker_configs:
+        inherited |= _acl_switch(recorded, rules.protections)
+    if inherited:
         context.log.warning(
             "keeping recorded broker settings that the configuration omits: name them there to change them",
             extra=fields(settings=" ".join(f"{name}={value}" for name, value in inherited.items())),
@@ -112,10 +117,17 @@ def inherit_settings(context: Context, recorded: Mapping[str, str], *, is_copy: 
 
 def record_configuration(context: Context, protections: frozenset[Protection]) -> None:
     """Write the remembered broker settings and ``protections`` to the metadata log, if they have changed."""
-    configs = dict(_remembered(context.rules.broker_configs)) | {RECORDED_AS: encode_protections(protections)}
+    own = context.rules.broker_configs
+    configs = dict(_remembered(own)) | _acl_switch(own, context.rules.protections)
+    configs[RECORDED_AS] = encode_protections(protections)
     record, metadata = RetentionDefaultsSet(bucket=location_of(context.store.url), configs=configs), context.metadata
     if record != metadata.planned.retention_defaults:
         metadata.submit([record])
+
+
+def _acl_switch(configs: Mapping[str, str], own: Protections) -> dict[str, str]:
+    is_switch = _ENFORCES_ACLS in configs and not own.present & AUTHENTICATION
+    return {_ENFORCES_ACLS: configs[_ENFORCES_ACLS]} if is_switch else {}
 
 
 def _remembered(configs: Mapping[str, str]) -> Iterator[tuple[str, str]]:

@@ -71,6 +71,21 @@ def test_a_secured_cluster_opens_only_on_request_and_then_stays_open(start):
 
 
 @pytest.mark.long
+def test_a_cluster_without_authentication_keeps_enforcing_its_acls(start):
+    setting = "allow.everyone.if.no.acl.found"
+    cluster = start(broker_configs={setting: "true"})
+    write(cluster)
+    cluster.run(cluster.controller.create_acls([ANY_ACL]))
+    cluster.stop()
+    for options, error in (({}, KafkaError.TOPIC_AUTHORIZATION_FAILED), ({"broker_configs": {setting: "false"}}, None)):
+        cluster = start(**options)
+        assert error_for_anonymous(cluster) == error
+        cluster.stop()
+    start(broker_configs={setting: "true"}).stop()
+    assert setting not in static_settings(start(**SASL))
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["standby", "branch", "backup"])
 def test_a_copy_of_a_secured_cluster_opens_only_on_request(start, tmp_path, kind):
     original = start(**SASL)
