@@ -124,9 +124,11 @@ class GatewayServices:
     @property
     def has_acls(self) -> bool:
         """Whether ACLs are enforced. They are if a listener authenticates its clients, if
-        ``allow.everyone.if.no.acl.found`` is true, or if the cluster is locked."""
+        ``allow.everyone.if.no.acl.found`` is true, or if a standby cluster guards its primary's records."""
         index = self.leaders.routes.index
-        return self.broker.knows_clients or index.config.allow_everyone_if_no_acl_found or index.table.is_locked
+        if self.broker.knows_clients or index.config.allow_everyone_if_no_acl_found:
+            return True
+        return index.table.is_locked or bool(index.table.primary_acls)
 
 
 class Client(MetadataClient, Protocol):

@@ -16,9 +16,12 @@ from typing import Final
 from raylog.controller.context import Context
 from raylog.controller.metadata.records import RetentionDefaultsSet
 from raylog.controller.metadata.state import MetadataState
+from raylog.controller.placement.rules import ClusterRules
+from raylog.model.acls import Acl
 from raylog.model.protections import AUTHENTICATION, RECORDED_AS, Protection, Protections, encode_protections
 from raylog.model.runtime.logs import fields
 from raylog.model.settings import topic_config
+from raylog.model.settings.broker_config import effective, in_force
 from raylog.model.settings.broker_config_keys import BROKER_CONFIGS
 from raylog.storage.identity import location_of
 
@@ -37,8 +40,8 @@ _ENFORCES_ACLS: Final = "allow.everyone.if.no.acl.found"
 """Remembered only without authentication, where it is what turns the ACLs on. Elsewhere, omitting it denies more."""
 _WORDS: Final = {
     Protection.SASL: ("SASL", "--sasl", "--no-sasl"),
-    Protection.CLIENT_CERTIFICATES: ("client certificates", "--tls-client-ca FILE", "--tls-client-ca ''"),
-    Protection.TLS: ("TLS", "--tls-certificate FILE", "--tls-certificate ''"),
+    Protection.CLIENT_CERTIFICATES: ("client certificates", "--tls-client-ca FILE", "--no-tls-client-ca"),
+    Protection.TLS: ("TLS", "--tls-certificate FILE", "--no-tls"),
 }
 """Each protection's name, the option that enables it, and the option that waives it."""
 
@@ -63,6 +66,18 @@ def remembered_by_branch(then: MetadataState, now: MetadataState, parent_url: st
         protections = encode_protections(_required(then, gained) | gained)
         configs = (UNKNOWN_RETENTION if configs is None else configs) | {RECORDED_AS: protections}
     return RetentionDefaultsSet(bucket=then.retention_defaults.bucket or location_of(parent_url), configs=configs)
+
+
+def guarding_acls(primary: MetadataState, own: MetadataState, rules: ClusterRules) -> tuple[Acl, ...]:
+    """Return the primary's ACLs if they must already guard a standby cluster's topics.
+
+    A standby otherwise enforces only its own ACLs. That is unsafe if it allows what has no ACL, or if the primary has
+    ACLs without authentication.
+    """
+    is_open = not (primary.requires_authentication or rules.protections.present & AUTHENTICATION)
+    settings = in_force(primary.retention_defaults.broker_configs or {}, primary.broker_configs, {}) if is_open else {}
+    allows_by_default = effective(settings | rules.merged_broker_configs(own)).allow_everyone_if_no_acl_found
+    return tuple(primary.acls) if allows_by_default else ()
 
 
 def protection_error(original: MetadataState, own: Protections, subject: str) -> str | None:

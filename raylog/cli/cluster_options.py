@@ -3,6 +3,7 @@ and the configuration file, and connects to the Ray cluster."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
@@ -11,7 +12,7 @@ import typer
 from raylog.actors.startup.configuration import build_config, with_admin, with_default_wals
 from raylog.cli.options import Command, with_options
 from raylog.cli.output import note
-from raylog.model.config import ClusterConfig
+from raylog.model.config import WAIVERS, ClusterConfig
 from raylog.model.errors import InvalidError
 from raylog.model.runtime.clock import SystemClock
 
@@ -133,8 +134,7 @@ _SETTINGS: Final = {
         typer.Option(
             metavar="FILE",
             help="Require clients to connect with TLS, and present this PEM certificate to them. The file must be at "
-            "the same path on every node. By default, connections are not encrypted. An empty value lets a cluster "
-            "that has used TLS start without it.",
+            "the same path on every node. By default, connections are not encrypted.",
         ),
     ],
     "tls_key": TlsKey,
@@ -142,8 +142,18 @@ _SETTINGS: Final = {
         str | None,
         typer.Option(
             metavar="FILE",
-            help="Require client certificates signed by a CA in this PEM file (mutual TLS). Needs --tls-certificate. "
-            "An empty value lets a cluster that has required them start without them.",
+            help="Require client certificates signed by a CA in this PEM file (mutual TLS). Needs --tls-certificate.",
+        ),
+    ],
+    "no_tls": Annotated[
+        bool,
+        typer.Option("--no-tls", help="Start without TLS, although the cluster or its original has used it."),
+    ],
+    "no_tls_client_ca": Annotated[
+        bool,
+        typer.Option(
+            "--no-tls-client-ca",
+            help="Start without client certificates, although the cluster or its original has required them.",
         ),
     ],
     "sasl": Annotated[
@@ -207,6 +217,9 @@ _SETTINGS: Final = {
 }
 
 
+_FLAGS: Final = ("registry", "no_tls", "no_tls_client_ca")
+
+
 def with_settings(command: Command) -> Command:
     """Decorate a command with the options that ``raylog serve`` and ``raylog start`` share, such as ``--store``.
 
@@ -216,7 +229,7 @@ def with_settings(command: Command) -> Command:
     def chosen(registry: bool, **others: object) -> dict[str, Any]:
         return {**others, "registry": registry or None}
 
-    options = {name: (type_, False if name == "registry" else None) for name, type_ in _SETTINGS.items()}
+    options = {name: (type_, False if name in _FLAGS else None) for name, type_ in _SETTINGS.items()}
     return with_options(options, chosen)(command)
 
 
@@ -243,13 +256,26 @@ def cluster_config(
     *,
     joins: bool,
     running: ClusterConfig | None = None,
+    no_tls: bool = False,
+    no_tls_client_ca: bool = False,
     **chosen: str | int | None,
 ) -> ClusterConfig:
     """Build the cluster configuration from the command's options with ``build_config``, and print any warnings."""
     given: dict[str, object] = {name: value for name, value in chosen.items() if value is not None}
     if wal:
         given["wal"] = dict(_named_url(text) for text in wal)
-    return build_config(config_file, given, "command line", note, joins=joins, running=running)
+    # An empty option may come from an unset variable, so it waives nothing.
+    unmeant = {WAIVERS[name] for name in ("tls_certificate", "tls_client_ca") if given.get(name) == ""}
+    if no_tls or no_tls_client_ca:
+        dropped = ("tls_certificate", "tls_key", "tls_client_ca") if no_tls else ("tls_client_ca",)
+        if conflict := next(filter(given.get, dropped), None):
+            raise InvalidError(
+                f"--{conflict.replace('_', '-')} conflicts with turning it off: omit one of the options."
+            )
+        given |= dict.fromkeys(dropped, "")
+        unmeant -= set(map(WAIVERS.get, dropped))
+    config = build_config(config_file, given, "command line", note, joins=joins, running=running)
+    return replace(config, waived=tuple(each for each in config.waived if each not in unmeant))
 
 
 def _named_url(text: str) -> tuple[str, str]:

@@ -71,9 +71,8 @@ def apply_update(old: RoutingTable, update: RoutingTable | RouteDelta) -> tuple[
     if old.leaders is not new.leaders:
         pairs = ((id_, old.leaders.get(id_), new.leaders.get(id_)) for id_ in old.leaders | new.leaders)
         changes.leaders = {id_ for id_, before, after in pairs if before is not after and before != after}
-    changes.affects_access = (
-        old.acls is not new.acls or old.broker_configs is not new.broker_configs or old.is_locked != new.is_locked
-    )
+    is_same = old.acls is new.acls and old.primary_acls is new.primary_acls and old.is_locked == new.is_locked
+    changes.affects_access = not is_same or old.broker_configs is not new.broker_configs
     return new, changes
 
 

@@ -6,7 +6,7 @@ from confluent_kafka import KafkaError, Producer
 from confluent_kafka.admin import AdminClient
 
 from raylog.cli.main import run
-from raylog.model.acls import Acl
+from raylog.model.acls import Acl, AclFilter
 from raylog.model.audit import AUDIT_TOPIC
 from raylog.model.errors import RefusedDeploymentError
 from raylog.model.protections import Protection
@@ -131,6 +131,21 @@ def test_an_open_standby_denies_clients_but_replicates_once_its_primary_is_secur
     standby.stop()
     with pytest.raises(RefusedDeploymentError, match="requires SASL"):
         start("standby", follow=primary.store_url)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("in_file", [{}, {"allow.everyone.if.no.acl.found": "true"}], ids=str)
+def test_a_standby_that_allows_by_default_enforces_its_primarys_acls(start, in_file):
+    primary = start("primary", broker_configs={"allow.everyone.if.no.acl.found": "true"})
+    write(primary)
+    primary.run(primary.controller.create_acls([ANY_ACL]))
+    standby = start("standby", follow=primary.store_url, broker_configs=in_file)
+    assert_eventually(lambda: ends(standby) == {"payroll": [1]}, "the record is copied")
+    standby.restart_controller()
+    standby.await_routes()
+    assert error_for_anonymous(standby) == KafkaError.TOPIC_AUTHORIZATION_FAILED
+    primary.run(primary.controller.delete_acls([AclFilter(*ANY_ACL)]))
+    assert_eventually(lambda: error_for_anonymous(standby) is None, "the topic is open again")
 
 
 @pytest.mark.long

@@ -98,7 +98,7 @@ def test_a_security_setting_is_never_skipped(running: Running, tmp_path: Path, i
 
 @pytest.mark.long
 def test_turning_off_what_is_off_changes_nothing(running: Running) -> None:
-    assert "need a restart" not in _start("--if-not-running", "--no-sasl", "--tls-certificate", "")
+    assert "need a restart" not in _start("--if-not-running", "--no-sasl", "--no-tls")
 
 
 @pytest.mark.long
@@ -107,3 +107,16 @@ def test_the_administrator_is_stored_in_a_running_cluster(running: Running, monk
     monkeypatch.setenv("RAYLOG_ADMIN", "admin:secret")
     assert _start("--if-not-running").startswith("0")
     assert {each.user for each in running.users} == {"admin"}
+
+
+@pytest.mark.parametrize(
+    ("options", "waived"),
+    [
+        ({"tls_certificate": "", "tls_client_ca": ""}, set()),
+        ({"no_tls_client_ca": True, "tls_certificate": ""}, {"client-certificates"}),
+        ({"no_tls": True}, {"tls", "client-certificates"}),
+    ],
+    ids=["unset variables", "no certificates", "no TLS"],
+)
+def test_only_a_flag_waives_tls_on_the_command_line(options: dict, waived: set) -> None:
+    assert set(cluster_config(None, None, joins=True, store="s3://bucket/raylog", **options).waived) == waived
