@@ -28,6 +28,9 @@ from tests.sim.trace import Trace
 
 pytestmark = pytest.mark.long
 
+LIMITS = replace(SHAPE.limits, gateway=replace(SHAPE.limits.gateway, request_repeats_max=200_000))
+"""Repetitions of a few partitions stand in for distinct ones."""
+
 
 @pytest.fixture
 def simulate(monkeypatch):
@@ -48,7 +51,9 @@ def simulate(monkeypatch):
         cluster = SimCluster(
             loop,
             "1",
-            replace(SHAPE, object_policy=DEFAULT_OBJECT_POLICY, wal_classes=(wal,), wal_segment_bytes=8 << 20),
+            replace(
+                SHAPE, limits=LIMITS, object_policy=DEFAULT_OBJECT_POLICY, wal_classes=(wal,), wal_segment_bytes=8 << 20
+            ),
             trace,
         )
         with forgotten(), logging_to(trace):
