@@ -26,7 +26,7 @@ from tests.sim.loop import Process
 from tests.sim.nemesis import Nemesis
 from tests.sim.run import Run
 from tests.sim.shape import ALWAYS_BUSY_S, Shape, limits
-from tests.sim.subscribers.session import Position, Session
+from tests.sim.subscribers.session import Position, Session, is_throttled
 from tests.sim.subscribers.subscriber import ABORTED, has_aborted_value
 from tests.sim.transactions import RETRIED, Lost
 
@@ -211,6 +211,8 @@ class _Reader:
         if response.error_code:
             raise Gone
         results = session.results(response)
+        if is_throttled(response):
+            return
         for part, at in positions.items():
             # A consumer that is behind may get the offsets of a cached read plan (``gateway.plan_s_max``).
             result, must_be_current = results.get(part), not wait_ms and at.offset >= self._ends[part]

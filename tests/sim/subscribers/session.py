@@ -20,6 +20,11 @@ class Position(NamedTuple):
     max_bytes: int
 
 
+def is_throttled(response: Any) -> bool:
+    """Return whether a quota has emptied the response, which then says nothing about the partitions."""
+    return not response.responses and bool(getattr(response, "throttle_time", None))
+
+
 class Session:
     def __init__(self, api: Api, *, is_wanted: bool) -> None:
         """Unless a session ``is_wanted``, every request is a full fetch."""
@@ -63,7 +68,8 @@ class Session:
                 key = topic.topic_id if self.has_topic_ids else topic.topic, result.partition_index
                 assert key in parts, f"a Fetch response has {key} twice, or without a request for it"
                 results[parts.pop(key)] = result
-        assert self.is_incremental or not parts, f"a full Fetch response lacks {list(parts.values())}"
+        is_whole = not parts or is_throttled(response)
+        assert self.is_incremental or is_whole, f"a full Fetch response lacks {list(parts.values())}"
         session_id = getattr(response, "session_id", 0)
         assert self._epoch == _NEW_SESSION or session_id in (0, self._id), "a Fetch response has another session's id"
         self._id, self._epoch = session_id, self._epoch + 1 if session_id else self._first_epoch

@@ -20,7 +20,7 @@ from tests.sim.kafka import Api, Client, Connection, Gone, Part
 from tests.sim.loop import Process
 from tests.sim.subscribers.comparison import Comparison
 from tests.sim.subscribers.full_fetch import UNAVAILABLE, FullFetch, Result
-from tests.sim.subscribers.session import Position, Session
+from tests.sim.subscribers.session import Position, Session, is_throttled
 
 ABORTED = "aborted"
 """The value of records whose transaction is never committed."""
@@ -181,6 +181,8 @@ class Subscriber:
             session.restart()
             return
         results = session.results(response)
+        if is_throttled(response):
+            return
         served = [part for part, result in results.items() if result.records]
         listed = " ".join(f"{part}@{positions[part].offset}:{_summary(result)}" for part, result in results.items())
         self._world.trace.event("incremental" if is_incremental else "full-fetch", f"{self._client.name} {listed}")
