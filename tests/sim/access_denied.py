@@ -23,8 +23,9 @@ from raylog.protocol.error_codes import error_codes
 from tests.kafka_answers.asking import request_by_id
 from tests.sim.access_shape import ALLOW_EVERYONE, SASL_PORT_OFFSET, AccessShape
 from tests.sim.clients import World
-from tests.sim.kafka import DELETE_TOPICS, Api, Connection, Gone
+from tests.sim.kafka import DELETE_TOPICS, FETCH_BY_NAME, Api, Connection, Gone
 from tests.sim.loop import Process
+from tests.sim.subscribers.session import is_throttled
 
 USER, PASSWORD, MECHANISM = "outsider", "password", "SCRAM-SHA-256"
 _HOST = "192.0.2.1"
@@ -176,7 +177,7 @@ class DeniedClient:
         listed = _LISTS.get(key) or _WITHOUT_ERROR_CODE.get((key, response.__version__))
         refusals = _DELETION_REFUSALS if key == DELETE_TOPICS.key else _REFUSALS
         is_refusal = not getattr(response, listed) if listed else bool(codes) and codes <= refusals
-        if not is_refusal:
+        if not (is_refusal or (key == FETCH_BY_NAME.key and is_throttled(response))):
             api = f"{served_apis()[key].name} v{response.__version__}"
             errors = sorted(code.name for code in codes)
             self._world.odd(f"a denied principal was served {api} for {subject} (errors: {errors})")

@@ -125,7 +125,8 @@ async def _restore(
         env.heal()
         await asyncio.sleep(3.0)
     # A controller that exits may have restored it all the same.
-    return frozenset({0}) if new_name in (await site.deployment.metadata()).topic_ids else None
+    is_restored = new_name in (await site.deployment.metadata()).topic_ids
+    return Restored(unsure=frozenset({0}), groups=None) if is_restored else None
 
 
 async def _adopt(site: Site, topic: Topic) -> None:
