@@ -26,7 +26,8 @@ from raylog.storage.fenced_log import FencedLog
 from raylog.storage.keys import MOMENT_ASKED_KEY
 
 _REQUEST_AGE_S_MAX: Final = 60
-"""Snapshot requests older than this are ignored, since the requester has stopped waiting."""
+"""A leader that starts ignores an older snapshot request, since the requester has stopped waiting. A request that
+appears later is answered whatever its age, because the bucket's clock may be behind."""
 _LEAD_S: Final = 0.5
 """How long before the snapshot time the controller's clock is read. The metadata log must not change from then on."""
 _READINGS: Final = 5
@@ -68,14 +69,17 @@ class SnapshotParticipant:
     async def run(self) -> None:
         """Poll the bucket for snapshot requests, and write one response per request, until cancelled. Raises
         FencedError if this leader has been replaced."""
-        store, seen_ms = self._environment.store, None
+        store, seen_ms, is_first = self._environment.store, None, True
         while True:
             await self._clock.sleep(REQUEST_POLL_S)
             with contextlib.suppress(NotFoundError, RetryError, InvalidError):
                 asked_ms = (await store.head(MOMENT_ASKED_KEY)).modified_ms
-                if asked_ms != seen_ms and self._clock.wall_ms() - asked_ms < 1000 * _REQUEST_AGE_S_MAX:
+                if is_first and self._clock.wall_ms() - asked_ms >= 1000 * _REQUEST_AGE_S_MAX:
+                    seen_ms = asked_ms
+                if asked_ms != seen_ms:
                     seen_ms = asked_ms
                     await put_snapshot_response(store, self._environment.leader_id, await self._take_snapshot(asked_ms))
+            is_first = False
 
     async def _take_snapshot(self, asked_ms: int) -> SnapshotResponse:
         moment_ms, logger = asked_ms + 1000 * NOTICE_S, self._environment.logger
@@ -102,6 +106,8 @@ class SnapshotParticipant:
         interval, so this raises RetryError if it is too long or has already begun.
         """
         first = await self._read(moment_ms)
+        if first.earliest_s - self._clock.boottime() > PATIENCE_S:
+            raise RetryError("The bucket's clock is ahead, so the requester would not wait for the snapshot time.")
         await self._clock.sleep(max(0.0, first.earliest_s - _LEAD_S - self._clock.boottime()))
         spans = [await self._read(moment_ms)]
         while len(spans) < _READINGS and spans[-1].earliest_s - self._clock.boottime() > _LEAD_S / 2:

@@ -17,7 +17,7 @@ from raylog.leader.moments import PAUSE_S_MAX, SnapshotParticipant
 from raylog.model.errors import RetryError
 from raylog.model.ids import TopicPartition
 from raylog.partition.outcomes import PlacedBatch
-from raylog.storage.common_moment import NOTICE_S, PATIENCE_S
+from raylog.storage.common_moment import NOTICE_S, PATIENCE_S, REQUEST_POLL_S, request_snapshot
 from raylog.storage.keys import METADATA_PREFIX, MOMENT_PREFIX, leader_prefix, slot_key
 from raylog.storage.slot_events import LogStart
 from raylog.storage.stores.memory_store import MemoryStore
@@ -222,6 +222,18 @@ def test_a_stopped_leader_does_not_confirm_and_a_silent_writer_invalidates_the_s
         assert (await present_of(store, 1, 2)).ends is None
 
     played(scene)
+
+
+@pytest.mark.parametrize("skew_ms", [-300_000, 300_000])
+def test_leaders_flush_and_respond_if_the_buckets_clock_is_wrong(skew_ms):
+    async def scene(store):
+        leader = Leader(store, Controller(), 1, every_s=0.02)
+        await asyncio.sleep(REQUEST_POLL_S + 1)
+        acknowledged = len(leader.acknowledged_ms)
+        assert set((await request_snapshot(store, bool, CLOCK)).responses) == {1}
+        assert leader.lsn_of_slot[leader.acknowledged_slot] >= acknowledged
+
+    played(scene, clock=lambda: LoopClock(wall_skew_ms=skew_ms))
 
 
 def test_leaders_without_snapshot_support_are_given_time_to_flush():
