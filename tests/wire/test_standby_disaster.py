@@ -122,7 +122,8 @@ def login(cluster, user):
 def test_a_replicated_user_resumes_at_the_committed_offset(wal, make_cluster, follow, make_topic, tmp_path, cli, force):
     urls = {"object": "object:?interval_ms=20", "file": f"file://{tmp_path}/wal?flush_interval_ms=50"}
     source = make_cluster(wal={wal: urls[wal]}, default_wal=wal, broker_configs=WITH_ACLS)
-    follower = follow(source.store_url, default_wal=wal)
+    inspected = WITH_ACLS | {"super.users": "User:ANONYMOUS"}  # the standby enforces the ACLs that it has replicated
+    follower = follow(source.store_url, default_wal=wal, broker_configs=inspected)
     topic = make_topic(source)(PARTITIONS)
     values = fill(source, topic)
     begin(source, "finished", topic, 7).commit_transaction(PATIENCE_S)
