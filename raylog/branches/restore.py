@@ -71,10 +71,11 @@ async def find_topic(
             offsets = await offsets_at_snapshot(begun.source, unflushed, topic)
         else:
             topic, found, before_ms = await find_deleted_topic(store, name, begun.moment_ms, clock, rng, limits.log)
-            offsets = await offsets_at_deletion(store, topic, before_ms, begun.moment_ms, clock, rng, limits.log)
         keys = await begun.find_objects(referenced_objects(store, found))
         if not await are_retained(store, keys, begun.moment_ms, clock, await unflushed.later_slots()):
             raise InvalidError(NOT_KEPT)
+        if not at_ms:  # only now, because this waits for a flush
+            offsets = await offsets_at_deletion(store, topic, before_ms, begun.moment_ms, clock, rng, limits.log)
         cores = [_with_topic_id(core, topic_id) for core in found]
         await end_transactions(store, cores, clock, rng, limits, committed=committed)
         by_leader: defaultdict[LeaderId, list[Partition]] = defaultdict(list)
