@@ -313,7 +313,7 @@ def shown_only_when_durable() -> Iterator[None]:
         yield
 
 
-@mutation(anomaly=LOST_WRITE)
+@mutation(anomaly=LOST_WRITE, directed="early_retries")
 def duplicates_wait_for_durability() -> Iterator[None]:
     """The response to a duplicate batch does not wait until the original is durable."""
     right = Acks.respond_when_durable

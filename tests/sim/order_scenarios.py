@@ -179,6 +179,24 @@ async def _write_during_stall(run: Run) -> None:
     faults.disarm()
 
 
+async def early_retries(run: Run) -> None:
+    """Let an idempotent producer retry a batch that an outage keeps from becoming durable, and kill the leaders."""
+    await Process(run.loop, "retrying", "clients").run(_retry_during_outage(run))
+
+
+async def _retry_during_outage(run: Run) -> None:
+    client, cluster, part = run.client("retrying"), run.cluster, Part("object-topic", 0)
+    with run.producers.start(client, Settings(profile=LIBRDKAFKA, timeout_s=1.0)) as producer:
+        run.producers.send(producer, client, [part])
+        await producer.flush()
+        cluster.bucket.go_away(6.0)
+        run.producers.send(producer, client, [part])
+        await asyncio.sleep(4.0)
+        for process in list(cluster.leaders.values()):
+            cluster.kill(process, power_lost=False)
+        await producer.flush()
+
+
 async def expired_uploads(run: Run) -> None:
     """Let a producer's first batch for a partition time out during its upload, and then send the second.
 
