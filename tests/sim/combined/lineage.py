@@ -63,8 +63,9 @@ class Fork:
     """A forced promotion keeps only what the standby has copied, even of the records that its primary inherited."""
     aborts_unmarked: bool = False
     """Whether the copy aborts committed transactions whose markers were not written yet."""
-    has_offsets: bool = True
-    """It has the groups' commits too, within the same bounds as the records."""
+    has_offsets: bool | None = True
+    """It has the groups' commits too, within the same bounds as the records. None means that an interrupted restore
+    has not reported whether the bucket retained them."""
     caps_offsets: bool = True
     """It lowers committed offsets that lie beyond the end of their partition."""
     repeats_group_moves: bool = False

@@ -84,11 +84,10 @@ def _allowed_offsets(
         in_flight = [
             each for each in ancestor.commits if each.acknowledged_s == math.inf and ancestor.name == topic.name
         ]
-        return (
-            allowed
-            | {_NO_OFFSET}
-            | {(each.offset, each.offset) for each in in_flight if (each.group, each.partition) == (group, partition)}
-        )
+        allowed.add(_NO_OFFSET)
+        allowed |= {(one.offset, one.offset) for one in in_flight if (one.group, one.partition) == (group, partition)}
+        if fork.has_offsets is False:
+            return allowed
     copied_before_s = fork.acknowledged_before_s if fork.complete_s <= acknowledged_before_s else -math.inf
     if acknowledged_before_s < fork.complete_s:
         allowed.add(_NO_OFFSET)  # before its promotion, a standby may lack even the offsets that its primary inherited

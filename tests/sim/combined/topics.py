@@ -21,6 +21,7 @@ from tests.sim.combined.past import choose_moment, fork_at, is_kept
 from tests.sim.combined.site import RECOVERY_S_MAX, Bond, Site
 
 _VALUE = re.compile(rb"<c\d+:\d+>")
+_UNREPORTED = Restored(unsure=frozenset({0}), groups=None)
 _MOVING = "was moving to another leader"
 """The error text for a point in time at which a partition had no leader."""
 
@@ -64,7 +65,7 @@ async def delete_and_restore(estate: Estate, site: Site, *, is_moving: bool = Fa
             sent_before_s=math.inf,
             is_atomic=False,
             aborts_unmarked=True,
-            has_offsets=restored.groups is not None,
+            has_offsets=_has_offsets(restored),
         )
         await _adopt(site, topic.forked(fork))
     if detaching is not None:
@@ -83,7 +84,7 @@ async def restore_past(estate: Estate, site: Site) -> None:
     topic = env.rng.choice(list(moment.topics.values()))
     name = f"{topic.name}.{env.clock.wall_ms() % 1_000_000}"
     if (restored := await _restore(site, topic.name, moment.at_ms, name, lambda: is_kept(site, moment))) is not None:
-        fork = replace(fork_at(site, moment, restored.unsure), has_offsets=restored.groups is not None)
+        fork = replace(fork_at(site, moment, restored.unsure), has_offsets=_has_offsets(restored))
         await _adopt(site, topic.forked(fork, name))
 
 
@@ -126,7 +127,11 @@ async def _restore(
         await asyncio.sleep(3.0)
     # A controller that exits may have restored it all the same.
     is_restored = new_name in (await site.deployment.metadata()).topic_ids
-    return Restored(unsure=frozenset({0}), groups=None) if is_restored else None
+    return _UNREPORTED if is_restored else None
+
+
+def _has_offsets(restored: Restored) -> bool | None:
+    return None if restored is _UNREPORTED else restored.groups is not None
 
 
 async def _adopt(site: Site, topic: Topic) -> None:
