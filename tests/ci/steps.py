@@ -31,7 +31,6 @@ _SPARE_SEEDS = 50
 _LONG_SHARES = 10
 _FREQUENT = (
     "test-long/",
-    "test-compiled",
     "test-containers",
     "test-package/make_venv",
     "test-package/wheel",

@@ -328,7 +328,7 @@ class Appender:
         if self._records_append_times and (second := batches[0].append_time_ms // 1000) != self._second:
             self._second, self.last_lsn = second, Lsn(self.last_lsn + 1)
             self._wal.append(tick(self.last_lsn, second))
-        if self._records_append_times and (decisions := _backfill_decisions(batches)) is not None:
+        if self._records_append_times and (decisions := _backfill_decisions(batches)):
             self.last_lsn = Lsn(self.last_lsn + 1)
             self._wal.append(decisions_entry(self.last_lsn, decisions))
         lsn = self.last_lsn = Lsn(self.last_lsn + 1)
@@ -349,14 +349,9 @@ class Appender:
         self._appended_bytes += size_bytes
 
 
-def _backfill_decisions(batches: tuple[PlacedBatch, ...]) -> dict[int, BackfillStep] | None:
-    """Return the steps that the WAL must store, by base offset, or None if there are none."""
-    decisions = None
-    for batch in batches:
-        if batch.backfill is not None and batch.backfill.is_decision:
-            decisions = decisions or {}
-            decisions[batch.base_offset] = batch.backfill
-    return decisions
+def _backfill_decisions(batches: tuple[PlacedBatch, ...]) -> dict[int, BackfillStep]:
+    """Return the steps that the WAL must store, by base offset."""
+    return {batch.base_offset: step for batch in batches if (step := batch.backfill) is not None and step.is_decision}
 
 
 def _all_parts(batches: tuple[PlacedBatch, ...]) -> tuple[Buffer, ...]:
