@@ -73,9 +73,11 @@ from tests.sim.unflushed_scenarios import RECOVERED_SECONDS_SHAPE, UNFLUSHED_SHA
 from tests.sim.upload_scenarios import (
     LATE_REFERENCES_SHAPE,
     SKEWED_UPLOADS_SHAPE,
+    UNCOMPACTED_SHAPE,
     ZONES_SHAPE,
     late_references,
     late_slots,
+    old_uploads,
     skewed_uploads,
     zones,
 )
@@ -473,6 +475,7 @@ SCENARIOS = {
     "zones": (ZONES_SHAPE, zones),
     "late_references": (LATE_REFERENCES_SHAPE, late_references),
     "late_slots": (LATE_REFERENCES_SHAPE, late_slots),
+    "old_uploads": (UNCOMPACTED_SHAPE, old_uploads),
     "lost_uploaders": (SHARED_UPLOADS_SHAPE, lost_uploaders),
     "hung_uploaders": (SHARED_UPLOADS_SHAPE, hung_uploaders),
     "skewed_uploads": (SKEWED_UPLOADS_SHAPE, skewed_uploads),

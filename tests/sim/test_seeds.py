@@ -99,6 +99,7 @@ HAPPENED = {
     "hung_uploaders": {"struck-joined": 1, "struck-gathering": 1, "struck-writing": 1, "struck-written": 1},
     "skewed_uploads": {"pause": 2},
     "late_slots": {"delay": 9},
+    "old_uploads": {"collected": 3, "kill": 9},
     "zones": {"orphan": 4, "kill": 8},
     "lasting_fault": {"left-fault": LASTING_FAULTS, "elsewhere": 4},
     "overloaded_roles": {"pause": 60, "spared": 3},

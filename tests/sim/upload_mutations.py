@@ -66,7 +66,7 @@ def rows_lie_together_in_their_upload() -> Iterator[None]:
         yield
 
 
-@mutation(anomaly=UNREADABLE, directed="late_slots")
+@mutation(anomaly=UNREADABLE, directed="old_uploads")
 def uploads_that_rows_name_are_kept() -> Iterator[None]:
     """The garbage collector deletes old uploads even if a log references them."""
     right = collector.mark_leader_log

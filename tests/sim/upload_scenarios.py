@@ -33,6 +33,11 @@ LATE_REFERENCES_SHAPE = Shape(
 SKEWED_UPLOADS_SHAPE = replace(LATE_REFERENCES_SHAPE, clock_offsets_s=(600, -600, -1200))
 """Each node's clock differs from the store's and from the other nodes' by at least 150 grace periods, in both
 directions."""
+UNCOMPACTED_SHAPE = replace(
+    LATE_REFERENCES_SHAPE,
+    limits=replace(LATE_REFERENCES_SHAPE.limits, compaction=replace(limits().compaction, interval_s=3600.0)),
+)
+"""With the usual limits, object compaction replaces an upload before the garbage collector may delete it."""
 
 
 async def zones(run: Run) -> None:
@@ -95,6 +100,15 @@ async def late_slots(run: Run) -> None:
                 cluster.faults.stall(successor.name, left_s + 0.5)
             await asyncio.sleep(_POLL_S)
         await asyncio.sleep(2.0)
+
+
+async def old_uploads(run: Run) -> None:
+    """Let the garbage collector see old uploads that the logs still reference, and then empty the caches."""
+    await asyncio.sleep(_UPLOADS_GRACE_S / 2)
+    run.world.is_over = True
+    await asyncio.sleep(3 * _UPLOADS_GRACE_S)
+    for process in (*run.cluster.leaders.values(), *run.cluster.gateways):
+        run.cluster.kill(process)
 
 
 async def skewed_uploads(run: Run) -> None:
