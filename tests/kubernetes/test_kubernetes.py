@@ -329,6 +329,14 @@ def test_helm_3_installs_again_and_its_upgrade_adds_tls_and_sasl():
     output_of(start_client("audit", "security.protocol=SASL_SSL", "enable.ssl.certificate.verification=false", *login))
 
 
+@pytest.mark.parametrize(("options", "omitted"), [([], "SASL"), (["--set=config.sasl=false"], "TLS")])
+def test_an_upgrade_that_forgets_the_security_values_fails_and_changes_nothing(options, omitted):
+    before = pod_names(RAY_PODS)
+    with pytest.raises(AssertionError, match=f"The running cluster requires {omitted}"):
+        deploy(*options, program=HELM_3)
+    assert pod_names(RAY_PODS) == before
+
+
 def test_helm_3_raises_the_minimum_and_its_rollback_lowers_it():
     deploy(SECURE, "--set=brokers.minPerZone=2", program=HELM_3)
     until(lambda: brokers() == TWO_EACH and evictions_allowed() == 1, "the cluster has grown")

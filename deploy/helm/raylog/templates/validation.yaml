@@ -38,6 +38,20 @@
     {{- fail (printf "config.%s is managed by the chart: use the value %s instead." $key $instead) }}
   {{- end }}
 {{- end }}
+{{- /* Raylog would refuse such values too, but only after the reconciler has stopped the running cluster. */}}
+{{- $config := lookup "v1" "ConfigMap" .Release.Namespace (print .Release.Name "-config") }}
+{{- $running := dig "data" "raylog.toml" "" $config }}
+{{- $isOpen := and (not $external.enabled) (eq .Values.listeners.internal.protocol "PLAINTEXT") }}
+{{- if and $isOpen (contains (print `"store" = ` (toRawJson .Values.store)) $running) }}
+  {{- range list
+        (list "SASL" ":SASL_" "sasl" "false")
+        (list "TLS" ".ssl.keystore.location" "tls_certificate" `""`)
+        (list "client certificates" ".ssl.client.auth" "tls_client_ca" `""`) }}
+    {{- if and (contains (index . 1) $running) (not (hasKey $.Values.config (index . 2))) }}
+      {{- fail (printf "The running cluster requires %s, which these values omit: pass its values again, or set config.%s to %s to remove that protection." (first .) (index . 2) (last .)) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
 {{- range list "listeners" "advertised.listeners" "listener.security.protocol.map" }}
   {{- if hasKey ($.Values.config.broker | default dict) . }}
     {{- fail (printf "config.broker.%s is managed by the chart: use the value listeners instead." .) }}
