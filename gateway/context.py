@@ -83,7 +83,7 @@ class Auditor(Protocol):
 
     def denied(self, context: RequestContext, kind: Resource, name: str) -> None: ...
 
-    def authentication_failed(self, client: Client, client_id: str, reason: str) -> None: ...
+    def authentication_failed(self, client: ClientOrigin, client_id: str, reason: str) -> None: ...
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
@@ -131,14 +131,24 @@ class GatewayServices:
         return index.table.is_locked or bool(index.table.primary_acls)
 
 
-class Client(MetadataClient, Protocol):
-    """The handlers' interface to the connection on which a request arrived."""
+class ClientOrigin(Protocol):
+    """Where a connection comes from, as the audit log records it."""
 
     listener: Listener
     """The listener that accepted the connection."""
     host: str
     """The client's address without the port, as Java writes it: ``127.0.0.1``, ``0:0:0:0:0:0:0:1``."""
     port: int
+
+    @property
+    def login(self) -> SaslAuthenticator | None:
+        """The pending authentication or re-authentication of the client, if any."""
+        ...
+
+
+class Client(ClientOrigin, MetadataClient, Protocol):
+    """The handlers' interface to the connection on which a request arrived."""
+
     user: str
     """The client's user, as Kafka names it: ``alice``."""
     api_versions_version: int
@@ -154,11 +164,6 @@ class Client(MetadataClient, Protocol):
     """The client's sessions as a member of share groups."""
     zone: ConnectionZone | None
     """The connection's zone tracker. None unless the cluster has several zones."""
-
-    @property
-    def login(self) -> SaslAuthenticator | None:
-        """The pending authentication or re-authentication of the client, if any."""
-        ...
 
     def reauthenticate(self) -> SaslAuthenticator | None:
         """Start SASL re-authentication (KIP-368), and return its authenticator.

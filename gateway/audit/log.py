@@ -18,7 +18,7 @@ from raylog.gateway.audit.repeats import Repeats
 from raylog.gateway.audit.results import DENIALS, denied_resources, outcome_of
 from raylog.gateway.audit.shares import Source
 from raylog.gateway.audit.writer import AuditWriter, Category
-from raylog.gateway.context import Client, RequestContext
+from raylog.gateway.context import ClientOrigin, RequestContext
 from raylog.gateway.leaders.leaders import Leaders
 from raylog.gateway.metrics import GatewayMetrics
 from raylog.model.acls import CLUSTER_NAME, USER_PREFIX, Resource
@@ -48,7 +48,7 @@ def origin_of(context: RequestContext, action: str = "") -> Fields:
     return _origin(action or api_name(context.head.api_key), context.client, context.client.user, context.client_id)
 
 
-def _origin(action: str, client: Client, user: str, client_id: str) -> Fields:
+def _origin(action: str, client: ClientOrigin, user: str, client_id: str) -> Fields:
     return {
         "action": action,
         "principal": USER_PREFIX + user if user else None,
@@ -192,7 +192,7 @@ class AuditLog:
             outcome = Outcome("denied", (AUTHORIZATION_ERRORS[kind].name.upper(),))
             self._limited(Category.DENIALS, None, origin_of(context), Target(kind.name.lower(), name), outcome)
 
-    def authentication_failed(self, client: Client, client_id: str, reason: str) -> None:
+    def authentication_failed(self, client: ClientOrigin, client_id: str, reason: str) -> None:
         if self.is_enabled:
             origin = _origin("Authenticate", client, client.login.claimed_user if client.login else "", client_id)
             outcome = Outcome("denied", (), {"reason": reason})
