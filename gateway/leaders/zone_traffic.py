@@ -15,7 +15,8 @@ from enum import StrEnum
 from prometheus_client import Counter
 
 from raylog.gateway.leaders.routing import RouteIndex
-from raylog.protocol.transport.framing import FrameProtocol, Traffic
+from raylog.protocol.transport.framing import FrameProtocol
+from raylog.protocol.transport.sending import Traffic
 
 
 def node_zone(routes: RouteIndex, node_id: str) -> str | None:
