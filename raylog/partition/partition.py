@@ -415,7 +415,8 @@ class Partition(PartitionView):
             if header.attributes & TRANSACTIONAL:
                 step = self.gate.wrote(producer_id, header.producer_epoch, base_offset)
         self._log_end_offset = last_offset + 1
-        size_bytes, backfill = header.size_bytes, None
+        size_bytes = header.size_bytes
+        backfill: BackfillStep | None = None
         if self._leader_epoch >= 0:  # a replay has stored decisions instead
             backfill = (
                 self._segments.append(

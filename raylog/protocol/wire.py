@@ -95,7 +95,7 @@ def request_head(frame: Buffer) -> RequestHead:
     try:
         api_key, api_version, correlation_id, id_length = _REQUEST.unpack_from(frame)
         position = _REQUEST.size
-        client_id = None
+        client_id: str | None = None
         if id_length >= 0:
             position += id_length
             client_id = str(frame[_REQUEST.size : position], "utf-8")
@@ -267,11 +267,11 @@ def _form(codec: _Codec, message: Any) -> _Form:
     from raylog.protocol.other_forms import FORMS
 
     other = FORMS.get(message.__name__)
+    converting = codec._replace(read=reader_as(message, codec.schema))
     if other is None or codec.schema.__version__ > other.last_version:
-        to_newest = to_old = None
-    else:
-        _, to_newest, to_old = other
-    return _Form(codec._replace(read=reader_as(message, codec.schema)), to_newest, to_old)
+        return _Form(converting, None, None)
+    _, to_newest, to_old = other
+    return _Form(converting, to_newest, to_old)
 
 
 def _in_form(form: _Form, message: Any) -> Any:

@@ -291,9 +291,8 @@ class WriteBuffer:
         for partition, held in sorted(draft.partitions.items(), key=_slot_order):
             rows = [_index_row(partition, run, start) for run in held.runs]
             batches = [_producer_row(partition, batch) for kept in held.producers.values() for batch in kept]
-            transactions = None
-            if held.transactions is not None:
-                transactions = held.transactions.event(partition)
+            transactions = None if held.transactions is None else held.transactions.event(partition)
+            if transactions is not None:
                 events.append(transactions)
             backfill = None if held.backfill is None else held.backfill.event(partition)
             if backfill is not None:

@@ -192,7 +192,7 @@ class LeaderConnection(RelayingProtocol):
         super()._deliver_frames()
 
     def _serve_batch(self, call: BatchCall) -> None:
-        code = None
+        code: ErrorCode | None = None
         if call.size_bytes > self._request_bytes_max:
             reason = f"The batch has {call.size_bytes} bytes: raise the limit leader.frame_bytes_max."
             self._environment.logger.warning("a request was rejected", extra=fields(api="Produce", reason=reason))

@@ -92,7 +92,7 @@ class BlockCache:
         ``is_behind`` says that it lags far behind the log end.
         """
         left = self._read_ahead_blocks_max
-        last = None
+        last: Extent | None = None
         for key, position, size_bytes in self._small.without_isolated(ranges, left):
             for number in blocks_of(position, size_bytes, self._block_bytes):
                 block = self._block(key, number)
