@@ -280,12 +280,15 @@ class Retention:
         self._clock = environment.clock
         self._logger = environment.logger
         self.interval_s = 0.0
+        self._stops_when_idle = False
         self._is_configured = asyncio.Event()
         self.configure({})
 
     def configure(self, broker_configs: Mapping[str, str]) -> None:
         """Read the retention check interval from the cluster's broker settings. If it has changed, the wait for the
-        next check restarts. Raises InvalidError if the value is invalid."""
+        next check restarts. Raises InvalidError if a value is invalid."""
+        idle = BROKER_CONFIGS["raylog.leader.idle.ms"]
+        self._stops_when_idle = idle.parse(broker_configs.get(idle.name, idle.default or "")) != 0
         key = BROKER_CONFIGS[CHECK_INTERVAL]
         interval_ms = key.parse(broker_configs.get(CHECK_INTERVAL, key.default or ""))
         assert isinstance(interval_ms, int)
@@ -295,6 +298,8 @@ class Retention:
 
     async def run(self) -> None:
         """Enforce retention periodically, until cancelled. Raises FencedError if this leader has been replaced."""
+        if self._stops_when_idle:  # it may have missed many checks, and may stop again before the next
+            await self.enforce()
         while True:
             self._is_configured.clear()
             if await self._interval_has_passed():

@@ -95,3 +95,19 @@ async def test_the_interval_is_a_setting_that_acts_at_once(cluster: Any, kit: An
         while await start_of(client, kit) == 0:
             pass
     assert await start_of(client, kit) == 1
+
+
+async def test_a_leader_that_stops_when_idle_applies_retention_when_it_starts(cluster: Any, kit: Any) -> None:
+    one = kit.assignment(**{"retention.ms": "1"})
+    settings = {"raylog.leader.idle.ms": "60000", CHECK_INTERVAL: str(HOUR_MS)}
+    client = await cluster.lead(one)
+    await produce(client, kit, b"old", HOUR_MS)
+    await flush(cluster)
+    await cluster.crash()
+    await cluster.controller.assign(one, broker_configs=settings)
+    await cluster.start()
+    client = await cluster.client()
+    async with asyncio.timeout(kit.NO_WAIT_S):
+        while await start_of(client, kit) == 0:
+            pass
+    assert await start_of(client, kit) == 1
