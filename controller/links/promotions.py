@@ -8,16 +8,19 @@ Holds and pending ``--when-ready`` promotions are in the metadata, so they conti
 controller restarts.
 """
 
+from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from raylog.controller.context import Context
 from raylog.controller.links.copies import Copies
+from raylog.controller.links.report import reports_of
 from raylog.controller.metadata.entities import TopicState
 from raylog.controller.metadata.records import (
     Record,
     SourceGivenUp,
     SourceKept,
+    SourceLeft,
     TopicDeleted,
     TopicsHeld,
     TopicsPromoted,
@@ -157,7 +160,7 @@ class Promotions:
         promoted = tuple(sorted(topic_id for topic_id in ready if topics[topic_id].link))
         returned = tuple(sorted(ready.difference(promoted)))
         if promoted:
-            self._metadata.submit([TopicsPromoted(topic_ids=promoted)])
+            self._metadata.submit([*self._final_ends(promoted), TopicsPromoted(topic_ids=promoted)])
         if returned:
             self._metadata.submit([TopicsReturned(topic_ids=returned)])
         if cancelled:
@@ -167,6 +170,17 @@ class Promotions:
         following = tuple(self._next(now_s))
         if following:
             self._metadata.submit([TopicsHeld(topic_ids=following, is_held=True)])
+
+    def _final_ends(self, promoted: Iterable[TopicId]) -> list[SourceLeft]:
+        """Return the records that store how far these topics were copied, unless their source will follow them. For a
+        forced promotion, the leaders' last reports may be too low, which can only make consumers repeat records."""
+        state = self._metadata.planned
+        ends: defaultdict[str, dict[str, tuple[int, ...]]] = defaultdict(dict)
+        for topic in (state.topics[topic_id] for topic_id in promoted):
+            if topic.topic_id not in state.links[topic.link].kept:
+                reports = reports_of(topic, self._copies)
+                ends[topic.link][topic.name] = tuple(-1 if each is None else each.end_offset for each in reports)
+        return [SourceLeft(name=link, end_offsets=own) for link, own in ends.items()]
 
     def _next(self, now_s: float) -> Iterator[TopicId]:
         """Yield the topics whose promotion or failback should start now. Each one pauses a topic's producers, so no

@@ -52,6 +52,7 @@ SECTIONS: Final[dict[type[records.Record], tuple[str, ...]]] = {
     records.LinkDeleted: ("links", "followed"),
     records.SourceGivenUp: ("links",),
     records.SourceTopicsIdentified: ("links",),
+    records.SourceLeft: ("links",),
     records.TopicsHeld: ("links",),
     records.TopicsToPromote: ("links",),
     records.SourceKept: ("links",),

@@ -34,6 +34,10 @@ def apply_to_links(
             link = links[record.name]
             links[record.name] = replace(link, source_ids={**link.source_ids, **record.source_ids})
             return True
+        case records.SourceLeft():
+            link = links[record.name]
+            links[record.name] = replace(link, left_at={**link.left_at, **record.end_offsets})
+            return True
     own = _by_link(links, topics, record)
     for name, ids in own.items():
         link = links[name]
@@ -79,11 +83,12 @@ def forget_topic(links: dict[str, Link], topic: TopicState) -> None:
                 returned=link.returned - gone,
                 ignored=(*link.ignored, topic.name),
                 source_ids=_without(link.source_ids, topic.name),
+                left_at=_without(link.left_at, topic.name),
             )
 
 
-def _without(source_ids: Mapping[str, TopicId], name: str) -> dict[str, TopicId]:
-    rest = dict(source_ids)
+def _without[T](by_topic: Mapping[str, T], name: str) -> dict[str, T]:
+    rest = dict(by_topic)
     rest.pop(name, None)
     return rest
 

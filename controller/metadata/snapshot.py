@@ -55,6 +55,8 @@ def _links(state: MetadataState) -> Iterator[Record]:
     for link in state.links.values():
         if link.source_ids:
             yield records.SourceTopicsIdentified(name=link.name, source_ids=dict(link.source_ids))
+        if link.left_at:
+            yield records.SourceLeft(name=link.name, end_offsets=dict(link.left_at))
     yield from state.followed.values()
 
 

@@ -39,6 +39,7 @@ from raylog.controller.metadata.records import (
     SourceFollowed,
     SourceGivenUp,
     SourceKept,
+    SourceLeft,
     SourceTopicsIdentified,
     TopicConfigured,
     TopicCreated,
@@ -201,6 +202,10 @@ OF_VERSION_17: list[Record] = [
     SourceTopicsIdentified(name="legacy", source_ids={"orders": TOPIC}),
 ]
 
+OF_VERSION_18: list[Record] = [
+    SourceLeft(name="legacy", end_offsets={"orders": (7, -1)}),
+]
+
 
 def _newer(key: str) -> dict[str, Callable[[bytes], bytes]]:
     return {
@@ -283,6 +288,14 @@ METADATA = [
         read=_slot_records,
         value=OF_VERSION_17,
         write=lambda: slot(SlotKind.APPEND, SLOT, b"", encode_records(OF_VERSION_17)),
+        newer=_newer(SLOT_KEY),
+    ),
+    Golden(
+        file="metadata-slot-v18.bin",
+        section="Metadata records",
+        read=_slot_records,
+        value=OF_VERSION_18,
+        write=lambda: slot(SlotKind.APPEND, SLOT, b"", encode_records(OF_VERSION_18)),
         newer=_newer(SLOT_KEY),
     ),
     Golden(

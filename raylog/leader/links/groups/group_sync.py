@@ -229,8 +229,8 @@ class GroupChecks:
         ``changes`` is the number of offset-changing requests that had finished before ``seen`` was read. If there have
         been more since, or one is in flight, ``seen`` may be stale and is ignored.
         """
-        wanted = source_offsets.to_keep(seen, self._topics)
         with suppress(RetryError):
+            wanted = await self._groups.offsets_to_keep(group.link, here, seen)
             gone = await self._groups.source.gone(group.link, here.offsets, wanted)
             offsets = source_offsets.changed(wanted, here.offsets)
             if group.is_quiet and group.changes == changes and (offsets or gone or here.home is None):

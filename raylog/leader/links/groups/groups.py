@@ -29,8 +29,8 @@ from raylog.coordination.refusals import refusal
 from raylog.leader.coordinators.group_coordinators import GroupCoordinators
 from raylog.leader.coordinators.runtime import MakeEvent
 from raylog.leader.environment import Environment
-from raylog.leader.links.groups import source_offsets
-from raylog.leader.links.groups.group_state import own_request
+from raylog.leader.links.groups import source_offsets, stray_offsets
+from raylog.leader.links.groups.group_state import GroupState, own_request
 from raylog.leader.links.groups.homes import HERE, GroupHomes, LinkedTopics
 from raylog.leader.links.groups.share_offsets import ShareOffsets
 from raylog.leader.links.groups.source_coordinators import SourceCoordinators
@@ -301,6 +301,12 @@ class LinkedGroups:
         homed = {group_id for core in cores for group_id, home in core.homes.items() if home.link == link}
         return homed | {name for name, (_, group) in self._groups.items() if group.link == link}
 
+    async def offsets_to_keep(self, link: str, here: LocalGroup, seen: GroupState) -> dict[Place, OffsetToCommit]:
+        """Return the offsets that the local coordinator must store for a group, given its state in the link's source.
+        Raises RetryError if the source is unavailable."""
+        valid = await stray_offsets.rewound(self.sources, link, seen.offsets, here.offsets)
+        return source_offsets.to_keep(seen._replace(offsets=valid), self.topics)
+
     async def _ask(self, here: LocalGroup, home: str | None, event: ClientRequest[Any]) -> Any:
         await self.topics.wait()
         found = home or await self.homes.find(event)
@@ -337,7 +343,9 @@ class LinkedGroups:
             case OffsetFetchRequest() as request:
                 own = here.ask(event)
                 there = await self.source.ask(group.link, event)
-                return source_offsets.fetched(request, there, await own, self.topics, group.link)
+                known = await own
+                there = await stray_offsets.rewound_response(self.sources, group.link, there, here.offsets)
+                return source_offsets.fetched(request, there, known, self.topics, group.link)
             case ConsumerGroupHeartbeatRequest():
                 return await self.consumers.heartbeat(group.link, event)
             case ConsumerGroupDescribeRequest():

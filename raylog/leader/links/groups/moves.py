@@ -151,7 +151,7 @@ class MoveHere(Move):
         gone: tuple[Place, ...] = ()
         if seen is not None:
             self.check(seen)
-            wanted = source_offsets.to_keep(seen, topics)
+            wanted = await self.groups.offsets_to_keep(group.link, self.here, seen)
             gone = await self.groups.source.gone(group.link, offsets, wanted)
             offsets = {place: one for place, one in {**offsets, **wanted}.items() if place not in gone}
         await self.here.settle(self.new_home, offsets.values(), gone)

@@ -7,7 +7,8 @@ import pytest
 
 from raylog.controller.admin.topics import create_topic
 from raylog.controller.links import promotions
-from raylog.controller.metadata.records import LeaderPlaced, LinkConfigured, TopicConfigured
+from raylog.controller.metadata.records import LeaderPlaced, LinkConfigured, SourceLeft, TopicConfigured
+from raylog.controller.metadata.snapshot import records_of
 from raylog.model.admin import NewTopic
 from raylog.model.errors import InvalidError
 from raylog.model.ids import LeaderId, LogEpoch, TopicPartition
@@ -95,6 +96,15 @@ async def test_a_topic_is_promoted_once_its_leader_has_copied_all_records(linked
     assert linked.topic.link == ""
     assert not linked.is_held
     await linked.promote()  # a retry after a lost response
+
+
+async def test_a_checkpoint_keeps_where_a_promoted_topic_ended(linked):
+    await linked.report()
+    promotion = linked.promote()
+    await linked.until(lambda: linked.is_held)
+    await linked.report(is_ready=True, end_offset=12, source_end_offset=12)
+    await promotion
+    assert SourceLeft(name="old", end_offsets={"orders": (12,)}) in records_of(linked.metadata.durable)
 
 
 async def test_readiness_from_before_the_hold_does_not_count(linked):

@@ -41,6 +41,7 @@ from raylog.controller.metadata.records import (
     SourceFollowed,
     SourceGivenUp,
     SourceKept,
+    SourceLeft,
     SourceTopicsIdentified,
     TopicConfigured,
     TopicCreated,
@@ -95,6 +96,7 @@ EVERY_RECORD = [
     TopicsReturned(topic_ids=(TOPIC,)),
     SourceGivenUp(name="legacy"),
     SourceTopicsIdentified(name="legacy", source_ids={"orders": TOPIC}),
+    SourceLeft(name="legacy", end_offsets={"orders": (7, -1)}),
     SourceFollowed(
         name="old",
         acls=(Acl(2, "a", 3, "User:a", "*", 3, 3),),
