@@ -272,6 +272,7 @@ def test_a_new_group_may_wait_long_for_its_first_members(tmp_path: Any, target: 
 
 def test_groups_without_members_move_automatically(source: Any, target: Any, new_source_topic: Any, link: Any) -> None:
     topic, other = new_source_topic(partitions=PARTITIONS), new_source_topic(partitions=PARTITIONS)
+    produce(source, topic, "read", 7 * PARTITIONS)
     commit(source, f"idle-{topic}", topic, 7)
     commit(source, f"other-{topic}", other, 8)
     name = link(topic)
@@ -293,6 +294,7 @@ def test_a_group_that_already_exists_on_the_target_gets_its_offsets_in_linked_to
     link(own)
     promote(target, own)
     commit(target, group, own, 1)
+    produce(source, topic, "read", 7 * PARTITIONS)
     commit(source, group, topic, 5)
     link(topic)
     assert_eventually(
@@ -333,6 +335,7 @@ def test_offsets_survive_the_permanent_loss_of_the_source(tmp_path: Any, target:
     with running(tmp_path) as dying:
         topic = topic_maker(dying)(partitions=PARTITIONS)
         name = link(topic, bootstrap=dying.bootstrap)
+        until_replicated(target, name, len(produce(dying, topic, "read", 6 * PARTITIONS)))
         commit(dying, f"there-{topic}", topic, 5)
         until(lambda: f"there-{topic}" in reported(target, name), "the group was seen")
         commit(target, f"here-{topic}", topic, 6)

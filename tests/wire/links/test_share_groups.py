@@ -20,6 +20,7 @@ from tests.harness.share_member import ShareMember, accepted
 from tests.wire.conftest import topic_maker
 from tests.wire.links.conftest import copied, link_topics
 from tests.wire.links.test_failback import expect_same, keep_source
+from tests.wire.links.test_groups import serving
 
 pytestmark = pytest.mark.long
 
@@ -169,6 +170,18 @@ def test_an_offset_beyond_the_copy_does_not_skip_later_records(source, target, n
     with member_of(target, topic) as member:
         assert work(member, 7) == [b"later"] * 7
     target.run(controller.delete_link(LinkDeletion(name=name)))
+
+
+def test_a_group_that_has_read_later_records_in_the_source_skips_none_here(source, target, new_source_topic, link):
+    name = link(topic := new_source_topic())
+    write(target, topic, "shared", 5)
+    target.run(target._running.controller.promote_topics(Promotion(link=name, when=When.READY)))
+    until(lambda: not serving(target).metadata.durable.topic(topic).link, "the topic is promoted")
+    write(target, topic, "later", 7)
+    write(source, topic, "stray", 4)
+    reset(source, topic, 9)
+    with member_of(target, topic) as member:
+        assert work(member, 7) == [b"later"] * 7
 
 
 def test_a_source_without_share_groups_does_not_block_them(source, target, new_source_topic, link, monkeypatch):

@@ -25,6 +25,16 @@ SHARED = 5
 """The number of records in each partition at the promotion."""
 
 
+def commit_in_transaction(cluster: Any, group: str, topic: str, offset: int) -> None:
+    consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": group})
+    producer = transactional(cluster.bootstrap, group)
+    producer.begin_transaction()
+    offsets = [TopicPartition(topic, number, offset) for number in range(PARTITIONS)]
+    producer.send_offsets_to_transaction(offsets, consumer.consumer_group_metadata(), 30)
+    producer.commit_transaction(30)
+    consumer.close()
+
+
 @pytest.fixture
 def waiting(source: Any, target: Any, new_source_topic: Any, link: Any) -> tuple[str, str, str]:
     """Return a link, its promoted topic, and its linked topic, which keeps the group of the former's name in the
@@ -59,13 +69,7 @@ def test_a_group_resumes_where_the_logs_diverge(source: Any, target: Any, waitin
 
 def test_a_transactional_commit_through_the_target_stays(target: Any, waiting: tuple[str, str, str]) -> None:
     name, topic, other = waiting
-    consumer = Consumer({"bootstrap.servers": target.bootstrap, "group.id": topic})
-    producer = transactional(target.bootstrap, topic)
-    producer.begin_transaction()
-    offsets = [TopicPartition(topic, number, SHARED + 3) for number in range(PARTITIONS)]
-    producer.send_offsets_to_transaction(offsets, consumer.consumer_group_metadata(), 30)
-    producer.commit_transaction(30)
-    consumer.close()
+    commit_in_transaction(target, topic, topic, SHARED + 3)
     assert_eventually(lambda: committed(target, topic, topic) == [SHARED + 3] * PARTITIONS, "the commit is visible")
     promote(target, other)
     until_moved(target, name, topic)

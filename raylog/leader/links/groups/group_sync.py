@@ -104,7 +104,7 @@ class GroupChecks:
         home = core.homes.get(group_id)
         is_known = home is not None and home.link == source.link
         group = self._groups.known(core, group_id)
-        changes = 0 if group is None else group.changes
+        changes, staged = 0 if group is None else group.changes, here.staged
         try:
             patience_s = _PATIENCE_S if source.silent_since_s is None else 0.0
             ask = partial(self._groups.source.ask, source.link, patience_s=patience_s)
@@ -126,7 +126,7 @@ class GroupChecks:
             return None
         group = group or self._groups.group(core, group_id, source.link)
         group.keep_members(seen.members)
-        await self._copy(here, group, seen, changes)
+        await self._copy(here, group, seen, changes, staged)
         direct = group.direct_members(seen.members)
         waits_for = self._waits_for(source.link, seen)
         if not waits_for and (source.is_given_up or not direct) and seen.state in MOVABLE_STATES:
@@ -213,8 +213,8 @@ class GroupChecks:
         if here.home == Home(link, has_moved=True):
             return LinkedGroup(group_id, link, has_moved=True)
         waits_for = tuple(sorted({topic for topic, _ in here.offsets if self._topics.link_of(topic) == link}))
-        if last is not None and self._topics.linked(link):
-            waits_for = waits_for or last.waits_for  # it may subscribe to topics without having offsets
+        if last is not None and not waits_for:  # it may subscribe to topics without having offsets
+            waits_for = tuple(topic for topic in last.waits_for if self._topics.link_of(topic) == link)
         is_alone = last is not None and not last.outsiders
         if not waits_for and (source.is_given_up or (source.is_lost and is_alone)):
             group = self._groups.group(core, group_id, link)
@@ -222,17 +222,20 @@ class GroupChecks:
         direct = () if last is None else last.outsiders
         return LinkedGroup(group_id, link, outsiders=direct, waits_for=waits_for, fault=fault)
 
-    async def _copy(self, here: LocalGroup, group: SourceGroup, seen: GroupState, changes: int) -> None:
+    async def _copy(
+        self, here: LocalGroup, group: SourceGroup, seen: GroupState, changes: int, staged: set[Place]
+    ) -> None:
         """Update the local copy of a group's committed offsets from ``seen``, its state in the source cluster. Also
         record that the source coordinates the group.
 
         ``changes`` is the number of offset-changing requests that had finished before ``seen`` was read. If there have
-        been more since, or one is in flight, ``seen`` may be stale and is ignored.
+        been more since, or one is in flight, ``seen`` may be stale and is ignored. So are the partitions in
+        ``staged``, for which a transaction was then about to store an offset here.
         """
         with suppress(RetryError):
             wanted = await self._groups.offsets_to_keep(group.link, here, seen)
             gone = await self._groups.source.gone(group.link, here.offsets, wanted)
-            offsets = source_offsets.changed(wanted, here.offsets)
+            offsets = source_offsets.changed({at: one for at, one in wanted.items() if at not in staged}, here.offsets)
             if group.is_quiet and group.changes == changes and (offsets or gone or here.home is None):
                 await here.settle(Home(group.link), offsets, gone)
 
@@ -251,13 +254,16 @@ class GroupChecks:
         Only offsets for this link's topics are imported, and they never overwrite offsets committed here. Nothing is
         imported while the group has members connected to this cluster.
         """
+        offered = source_offsets.to_keep(seen, self._topics)
+        linked = {place: one for place, one in offered.items() if self._groups.ends.is_copy(link, one.topic)}
+        capped = await self._groups.ends.capped(link, linked, here.offsets)
         there, own = self._groups.known(core, here.group_id), core.groups.get(here.group_id)
         if (own is not None and not own.is_empty) or (there is not None and there.connected):
             return
         kept, taken = here.offsets, self._taken.setdefault(here.group_id, {})
         wanted = {
             place: one
-            for place, one in source_offsets.to_keep(seen, self._topics).items()
+            for place, one in capped.items()
             if self._topics.link_of(one.topic) == link and kept.get(place) == taken.get(place)
         }
         if offsets := source_offsets.changed(wanted, kept):

@@ -2,7 +2,8 @@
 group (see ``homes``).
 
 - A forwarded offset commit is acknowledged once the source has accepted it and the local copy is durable. A replaced
-  coordinator therefore acknowledges no commits, and none is lost if the source fails permanently.
+  coordinator therefore acknowledges no commits, and none is lost if the source fails permanently. The local copy never
+  exceeds the copied records (``copy_ends``).
 - Transactional offset commits become part of the transaction in the source.
 - Requests that may block in the source use dedicated connections.
 - While a group moves in either direction, its requests wait (``source_group``, ``moves``).
@@ -30,6 +31,7 @@ from raylog.leader.coordinators.group_coordinators import GroupCoordinators
 from raylog.leader.coordinators.runtime import MakeEvent
 from raylog.leader.environment import Environment
 from raylog.leader.links.groups import source_offsets, stray_offsets
+from raylog.leader.links.groups.copy_ends import CopyEnds, within
 from raylog.leader.links.groups.group_state import GroupState, own_request
 from raylog.leader.links.groups.homes import HERE, GroupHomes, LinkedTopics
 from raylog.leader.links.groups.share_offsets import ShareOffsets
@@ -168,6 +170,12 @@ class LocalGroup(NamedTuple):
         group, they are a copy of the offsets there."""
         return {} if self.core is None else source_offsets.kept(self.core.offsets.get(self.group_id))
 
+    @property
+    def staged(self) -> set[Place]:
+        """The partitions for which an open transaction has an offset in the local coordinator."""
+        offsets = None if self.core is None else self.core.offsets.get(self.group_id)
+        return set() if offsets is None else {place for own in offsets.pending.values() for place in own}
+
     def ask(self, event: ClientRequest[Any]) -> Awaitable[Any]:
         return self.own.ask_at(self.number, lambda token: event._replace(token=token))
 
@@ -227,7 +235,8 @@ class LinkedGroups:
         self.source = SourceCoordinators(sources, environment.clock, environment.rng)
         self.consumers = SourceConsumers(self.source, self.topics)
         self.homes = GroupHomes(sources, self.topics, self.source)
-        self.shares = ShareOffsets(environment, own, sources, self.topics, self.source, peers)
+        self.ends = CopyEnds(peers, sources, self.topics)
+        self.shares = ShareOffsets(environment, own, sources, self.topics, self.source, self.ends)
         self._transactions = transactions
         self._groups: dict[str, tuple[GroupCoordinator, SourceGroup]] = {}
         """Groups that a source cluster coordinates, or soon will, each with the local coordinator instance that
@@ -304,8 +313,9 @@ class LinkedGroups:
     async def offsets_to_keep(self, link: str, here: LocalGroup, seen: GroupState) -> dict[Place, OffsetToCommit]:
         """Return the offsets that the local coordinator must store for a group, given its state in the link's source.
         Raises RetryError if the source is unavailable."""
-        valid = await stray_offsets.rewound(self.sources, link, seen.offsets, here.offsets)
-        return source_offsets.to_keep(seen._replace(offsets=valid), self.topics)
+        valid = await stray_offsets.rewound(self.sources, link, seen.offsets, here.offsets, here.staged)
+        wanted = source_offsets.to_keep(seen._replace(offsets=valid), self.topics)
+        return await self.ends.capped(link, wanted, here.offsets)
 
     async def _ask(self, here: LocalGroup, home: str | None, event: ClientRequest[Any]) -> Any:
         await self.topics.wait()
@@ -344,7 +354,7 @@ class LinkedGroups:
                 own = here.ask(event)
                 there = await self.source.ask(group.link, event)
                 known = await own
-                there = await stray_offsets.rewound_response(self.sources, group.link, there, here.offsets)
+                there = await stray_offsets.rewound_response(self.sources, group.link, there, here.offsets, here.staged)
                 return source_offsets.fetched(request, there, known, self.topics, group.link)
             case ConsumerGroupHeartbeatRequest():
                 return await self.consumers.heartbeat(group.link, event)
@@ -356,9 +366,10 @@ class LinkedGroups:
     async def _commit(self, here: LocalGroup, group: SourceGroup, event: ClientRequest[OffsetCommitRequest]) -> Answer:
         request = event.request
         async with group.commit_lock(request.member_id):
+            ends = await self.ends.for_commit(group.link, source_offsets.requested(request), here.offsets)
             answer = await self.source.ask(group.link, event)
             response, offsets = source_offsets.committed(request, answer, self.topics, group.link)
-            kept = here.settle(Home(group.link), offsets) if offsets else None
+            kept = here.settle(Home(group.link), [within(one, ends) for one in offsets]) if offsets else None
         code = ErrorCode.none if kept is None else await kept
         return response if code is ErrorCode.none else refusal(request, code)
 
@@ -368,7 +379,8 @@ class LinkedGroups:
         """Forward a transactional offset commit, after adding the group to the transaction in the source.
 
         The source commits the offsets when the transaction ends. Offsets for topics that the source lacks go to the
-        local coordinator instead, and share the same outcome.
+        local coordinator instead, and share the same outcome. Offsets for topics whose logs have diverged go to both,
+        so that they do not count as stray (``stray_offsets``).
         """
         request = event.request
         producer = ProducerId(request.producer_id), request.producer_epoch
@@ -382,10 +394,12 @@ class LinkedGroups:
             request, producer_id=producer_id(joined.producer_id), producer_epoch=i16(joined.producer_epoch)
         )
         codes = codes_of(await self.source.ask(link, event._replace(request=known_there)))
+        diverged = {} if (known := self.sources.link(link)) is None else known.left_at
         own = {
             place
             for place, code in codes.items()
-            if code is ErrorCode.unknown_topic_or_partition and self.topics.link_of(place.topic) is None
+            if (code is ErrorCode.unknown_topic_or_partition and self.topics.link_of(place.topic) is None)
+            or (code is ErrorCode.none and place.topic in diverged)
         }
         if own:
             codes |= codes_of(await here.ask(event._replace(request=_only(request, own))))

@@ -139,6 +139,8 @@ class MoveHere(Move):
         linked = self.groups.topics.linked(self.group.link)
         if any(seen.has_unknown_topics or topic in seen.topics for topic in linked):
             raise RetryError("The group's topics have meanwhile failed back to the source cluster.")
+        if any(self.groups.ends.is_copy(self.group.link, topic) for topic in seen.topics):
+            raise RetryError("The leader has not yet learnt where the group's topics ended at their promotion.")
 
     async def settle(self, seen: GroupState | None) -> None:
         """Store the consumer group's offsets in this cluster, and record that the group has moved here.

@@ -28,16 +28,15 @@ from typing import Any, Final
 
 from kio.schema.errors import ErrorCode
 
-from raylog.coordination import effects
 from raylog.coordination.internal import LEADER, ClientRequest, group_partition
 from raylog.coordination.share.group import ShareGroup
 from raylog.leader.coordinators.group_coordinators import GroupCoordinators
 from raylog.leader.coordinators.runtime import MakeEvent
 from raylog.leader.environment import Environment
+from raylog.leader.links.groups.copy_ends import CopyEnds
 from raylog.leader.links.groups.group_state import own_request
 from raylog.leader.links.groups.homes import LinkedTopics
 from raylog.leader.links.groups.source_coordinators import SourceCoordinators
-from raylog.leader.peers import RESPONSE_S_MAX, Peers
 from raylog.leader.sources import Sources
 from raylog.model.errors import InvalidError, RetryError, StaleRouteError
 from raylog.model.ids import TopicPartition
@@ -57,7 +56,7 @@ from raylog.protocol.kafka.share_groups import (
 from raylog.protocol.layouts import is_writable
 from raylog.protocol.values import group_id as group_name
 from raylog.protocol.values import i32, i64
-from raylog.source.records import LATEST, Place, by_topic, ends_of, listed_offsets, offsets_request
+from raylog.source.records import Place, by_topic, ends_of
 from raylog.storage.in_parallel import in_parallel
 
 Starts = Mapping[Place, int]
@@ -88,14 +87,14 @@ class ShareOffsets:
         sources: Sources,
         topics: LinkedTopics,
         source: SourceCoordinators,
-        peers: Peers,
+        ends: CopyEnds,
     ) -> None:
         self._logger = environment.logger
         self._own = own
         self._sources = sources
         self._topics = topics
         self._source = source
-        self._peers = peers
+        self._ends = ends
         self._copied: dict[str, dict[str, _Copied]] = {}
         """By link and group."""
 
@@ -183,14 +182,14 @@ class ShareOffsets:
         promoted = {place for place in there if self._topics.link_of(place[0]) != link.name}
         copied.final &= promoted
         there = {
-            place: start
+            place: _before_divergence(link, place, start)
             for place, start in there.items()
             if place not in copied.final
             and not (link.is_given_up and place in promoted)
             and place[1] < self._topics.partition_count(place[0])
         }
         due = [place for place, start in there.items() if self._takes(group_id, place, start, copied)]
-        ends = await self._ends_here(due)
+        ends = await self._ends.of(due)
         starts = {place: min(start, ends.get(place, start)) for place, start in there.items()}
         await self._store(group_id, {at: starts[at] for at in due if self._takes(group_id, at, starts[at], copied)})
         if (group := self._group(group_id)) is None or not group.members:
@@ -208,19 +207,6 @@ class ShareOffsets:
         if not group.epoch and self._topics.link_of(place[0]) is not None:
             return start != known.start
         return start > known.end and start != copied.there.get(place, start)
-
-    async def _ends_here(self, places: Iterable[Place]) -> dict[Place, int]:
-        ends = {}
-        for leader_id, led in (await self._peers.leaders_of([effects.Place(*each) for each in places])).items():
-            if leader_id is None:
-                raise RetryError(f"{led[0].topic}-{led[0].partition} currently has no leader.")
-            request = offsets_request(dict.fromkeys(led, LATEST))
-            response = await self._peers.ask(leader_id, request, timeout_s=RESPONSE_S_MAX)
-            for place, end in listed_offsets(response).items():
-                if isinstance(end, ErrorCode):
-                    raise RetryError(f"Cannot look up the end of {place[0]}-{place[1]}: {end.name}.")
-                ends[place] = end
-        return ends
 
     async def _store(self, group_id: str, starts: Starts) -> None:
         if not starts or not self._may_copy(group_id):
@@ -284,6 +270,12 @@ class ShareOffsets:
         if topic_id is None:
             raise RetryError(f"Topic '{place[0]}' has been deleted.")
         return TopicPartition(topic_id, place[1])
+
+
+def _before_divergence(link: Link, place: Place, start: int) -> int:
+    """Cap a start offset from the source at the partition's end at its promotion, if that is known."""
+    ends = link.left_at.get(place[0], ())
+    return min(start, ends[place[1]]) if place[1] < len(ends) and ends[place[1]] >= 0 else start
 
 
 def _event(group_id: str, request: Any) -> MakeEvent:

@@ -51,6 +51,11 @@ def committed(
     return commit_response(request, codes), tuple(kept)
 
 
+def requested(request: OffsetCommitRequest) -> list[OffsetToCommit]:
+    """Return the offsets in an OffsetCommit request."""
+    return [_to_commit(topic, part) for topic in request.topics for part in topic.partitions]
+
+
 def _to_commit(topic: OffsetCommitRequestTopic, part: OffsetCommitRequestPartition) -> OffsetToCommit:
     return OffsetToCommit(
         topic=topic.name or "",
