@@ -230,7 +230,7 @@ class Leader:
         try:
             async with asyncio.timeout(FLUSH_ON_CLOSE_S_MAX):
                 await parts.flush.flusher.flush()
-            if self._wal.can_read_back:
+            if self._wal.needs_closing_slot:
                 async with asyncio.timeout(_CLOSING_SLOT_S_MAX):
                     await parts.leadership.handovers.write_closing_slot()
             if self._is_registered:

@@ -85,6 +85,7 @@ class FileWalLimits:
 class FileWal:
     """Implements ``Wal`` for a single writer on a mounted volume. ``name`` identifies the WAL in errors and logs."""
 
+    needs_closing_slot = True
     can_read_back = True
     silences_s = NO_BUCKETS
 

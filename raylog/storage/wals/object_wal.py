@@ -27,8 +27,9 @@ class ObjectWal:
     silences_s = NO_BUCKETS
     waiting_commits = 0.0
 
-    def __init__(self, *, flush_policy: FlushPolicy) -> None:
+    def __init__(self, *, flush_policy: FlushPolicy, needs_closing_slot: bool = False) -> None:
         self.flush_policy = flush_policy
+        self.needs_closing_slot = needs_closing_slot
         self._pending: deque[tuple[Lsn, int]] = deque()
         self._pending_bytes = 0
         self._pending_bytes_max = flush_policy.max_bytes * _SLOTS_PENDING_MAX

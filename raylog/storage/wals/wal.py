@@ -55,6 +55,9 @@ NO_BUCKETS: Final[Mapping[str, float]] = MappingProxyType({})
 
 class Wal(Protocol):
     flush_policy: FlushPolicy
+    needs_closing_slot: bool
+    """Whether readers of the bucket need a record of a clean stop to rule out unflushed records. They know only the
+    name of the WAL's class, so this also applies to an object WAL that is not called ``object``."""
     can_read_back: bool
     """Whether the WAL keeps entries readable until they are in durable slots."""
 

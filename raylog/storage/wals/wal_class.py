@@ -139,7 +139,9 @@ def open_wal(
     rng = rng or system_random()
     match wal_class.kind:
         case "object":
-            return ObjectWal(flush_policy=_object_policy(wal_class, store_url))
+            return ObjectWal(
+                flush_policy=_object_policy(wal_class, store_url), needs_closing_slot=wal_class.name != "object"
+            )
         case "file":
             return _file_wal(wal_class, leader_id, clock, store_url)
         case "zones":

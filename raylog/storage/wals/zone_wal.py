@@ -59,6 +59,7 @@ class ZoneWalLimits:
 class ZoneWal:
     """Implements ``Wal`` with majority writes to several buckets."""
 
+    needs_closing_slot = True
     can_read_back = True
     can_bypass = False
 
