@@ -31,9 +31,10 @@ UNKNOWN_RETENTION: Final = {"log.retention.hours": "-1"}
 
 _TOPIC_LIMITS: Final = {"retention.ms": "retention_ms", "retention.bytes": "retention_bytes"}
 _BROKER_LIMITS: Final = ("offsets.retention.minutes", "raylog.audit.retention.ms")
+_AUDITS: Final = "raylog.audit.enable"
 _SYNONYMS: Final[Mapping[str, tuple[str, ...]]] = {
     **{name: tuple(topic_config.TOPIC_CONFIGS[name].synonyms) for name in (*_TOPIC_LIMITS, *COMPACTION_SETTINGS)},
-    **{name: (name,) for name in (*_BROKER_LIMITS, "raylog.audit.enable")},
+    **{name: (name,) for name in (*_BROKER_LIMITS, _AUDITS)},
 }
 """The broker settings that decide each remembered value."""
 _ENFORCES_ACLS: Final = "allow.everyone.if.no.acl.found"
@@ -58,14 +59,19 @@ def _required(original: MetadataState, present: frozenset[Protection]) -> frozen
     return frozenset({Protection.SASL} if original.requires_authentication and not present & AUTHENTICATION else ())
 
 
-def remembered_by_branch(then: MetadataState, now: MetadataState, parent_url: str) -> RetentionDefaultsSet:
-    """Return the record with which a branch of the state ``then`` begins. It also has the protections that its parent
-    has gained since, because those now guard the same records."""
-    configs, gained = then.retention_defaults.configs, now.protections
+def remembered_by_copy(then: MetadataState, now: MetadataState, source_url: str) -> RetentionDefaultsSet:
+    """Return the record with which a branch or backup of the state ``then`` begins. It also has the protections and the
+    audit log that its source has gained since, because those now guard the same records."""
+    configs, gained, added = then.retention_defaults.configs, now.protections, {}
+    if gained is None and not then.requires_authentication:
+        gained = _required(now, frozenset())
     if gained:
-        protections = encode_protections(_required(then, gained) | gained)
-        configs = (UNKNOWN_RETENTION if configs is None else configs) | {RECORDED_AS: protections}
-    return RetentionDefaultsSet(bucket=then.retention_defaults.bucket or location_of(parent_url), configs=configs)
+        added[RECORDED_AS] = encode_protections(_required(then, gained) | gained)
+    if effective(now.retention_defaults.broker_configs or {}).raylog_audit_enable:
+        added[_AUDITS] = "true"
+    if added:
+        configs = (UNKNOWN_RETENTION if configs is None else configs) | added
+    return RetentionDefaultsSet(bucket=then.retention_defaults.bucket or location_of(source_url), configs=configs)
 
 
 def guarding_acls(primary: MetadataState, own: MetadataState, rules: ClusterRules) -> tuple[Acl, ...]:

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from raylog.backup.check import Report, check_bucket, require_cluster
+from raylog.backup.checked_snapshot import check_past, check_present, protecting_checkpoint
 from raylog.backup.objects import SETTLE_S, Copied, IncompleteLogError, Step, TrimmedLogError, copy_bucket
 from raylog.backup.target import Target
 from raylog.bucket.present import Present, flushed_present
@@ -21,6 +22,7 @@ from raylog.model.ids import LeaderId
 from raylog.model.limits.storage import LogLimits
 from raylog.model.runtime.clock import Clock, Random
 from raylog.storage.stores.backup_view import BackupView
+from raylog.storage.stores.moment import Moment
 from raylog.storage.stores.object_store import ObjectStore
 
 _ROUNDS_MAX = 10
@@ -52,13 +54,17 @@ async def copy_and_check(
     rng: Random,
     step: Step,
     waits_for_wals: bool = True,
+    requires_flush: bool = True,
 ) -> CheckedCopy:
     """Back up the bucket ``source`` to ``target`` as of the time ``until_ms``, or as of now if that is None. Then check
     the copy. Return the totals and the check's report, which lists any objects that are missing or damaged.
 
-    Raises InvalidError if the source has no cluster or is incomplete at that time, or if the target is neither empty
-    nor an unused, earlier backup of the source. Raises RetryError if a store is unavailable or objects keep being
-    deleted before they are copied.
+    With ``waits_for_wals``, the source's leaders are asked to flush. ``requires_flush`` then makes it an error, before
+    anything is copied, if the backup may still lack acknowledged records.
+
+    Raises InvalidError for that error, if the source has no cluster or is incomplete at that time, or if the target is
+    neither empty nor an unused, earlier backup of the source. Raises RetryError if a store is unavailable or objects
+    keep being deleted before they are copied.
     """
     rounds: list[Copied] = []
     report: Report | None = None
@@ -68,16 +74,31 @@ async def copy_and_check(
     checked = await Target.open(target, source, await _cluster_id(now))
     await checked.check_owner(await _cluster_id(Source(target, clock=clock, rng=rng, limits=LogLimits())))
     check = partial(check_bucket, verify=verify, clock=clock, rng=rng, step=step)
+    is_strict = waits_for_wals and requires_flush
+
+    def say(what: str) -> None:
+        step(what, 0, None)
+
     for _ in range(_ROUNDS_MAX):
-        present = Present()
-        # A damaged or read-only bucket must still be copied.
-        with contextlib.suppress(CorruptError, InvalidError, RetryError):
+        present, failure = Present(), None
+        try:
             await now.refresh_metadata()
             if waits_for_wals and until_ms is None:
-                present = await flushed_present(now, clock, lambda what: step(what, 0, None))
-        checked.unflushed = present.unsure(now.metadata)
+                present = await flushed_present(now, clock, say)
+        except (CorruptError, InvalidError, RetryError) as error:  # a damaged or read-only bucket can still be copied
+            failure = error
         cut_ms = (present.moment_ms or clock.wall_ms()) if until_ms is None else until_ms
         await clock.sleep(SETTLE_S if present.moment_ms else max(0.0, SETTLE_S - (clock.wall_ms() - cut_ms) / 1000))
+        snapshot = Source(Moment(source, cut_ms, present.ends), clock=clock, rng=rng, limits=LogLimits())
+        if until_ms is not None:
+            with contextlib.suppress(CorruptError):  # the copy's check reports the damage
+                await snapshot.metadata_log.catch_up()
+            checked.protections = protecting_checkpoint(snapshot, now)
+            if is_strict:
+                present = await check_past(source, snapshot, cut_ms, clock, say)
+        elif is_strict and present.unsure(now.metadata):
+            present = await check_present(source, snapshot, present, failure)
+        checked.unflushed = present.unsure((snapshot if snapshot.metadata.cluster_id else now).metadata)
         try:
             rounds.append(await copy_bucket(source, checked, cut_ms=cut_ms, ends=present.ends, step=step))
         except IncompleteLogError as error:

@@ -27,7 +27,7 @@ from raylog.backup.listing import Listing
 from raylog.backup.target import Target, opened_copy_error
 from raylog.model.errors import AlreadyExistsError, InvalidError, NotFoundError
 from raylog.storage.fenced_log import MAX_IN_FLIGHT
-from raylog.storage.keys import METADATA_PREFIX, ObjectKind, object_name, slot_key
+from raylog.storage.keys import METADATA_PREFIX, ObjectKind, checkpoint_key, object_name, slot_key
 from raylog.storage.stores.branch_store import BranchStore
 from raylog.storage.stores.moment import LogEnds, Moment
 from raylog.storage.stores.object_store import ObjectMeta, ObjectStore, Priority
@@ -90,7 +90,7 @@ async def copy_bucket(
     listing = await _list(source, step)
     there = await _list(target.store, step)
     await target.check_unopened(listing.all_keys(), there.all_keys())
-    _check_not_newer(target.store, listing, there, moment)
+    _check_not_newer(target, listing, there, moment)
     _check_no_gaps(source, listing, moment)
 
     def missing() -> Iterator[ObjectMeta]:
@@ -139,12 +139,13 @@ async def _list(store: ObjectStore, step: Step) -> Listing:
     return found
 
 
-def _check_not_newer(target: ObjectStore, listing: Listing, there: Listing, moment: Moment) -> None:
+def _check_not_newer(target: Target, listing: Listing, there: Listing, moment: Moment) -> None:
     """Raise InvalidError if the target has objects that the source wrote after the copy's point in time."""
-    originals = filter(None, map(listing.get, there.all_keys()))
+    own = target.protections and checkpoint_key(METADATA_PREFIX, target.protections.slot)
+    originals = filter(None, (listing.get(key) for key in there.all_keys() if key != own))
     if younger := next((found.key for found in originals if not moment.has(found)), None):
         raise InvalidError(
-            f"{target.url} has {younger}, which is newer than the requested point in time: copy to an empty "
+            f"{target.store.url} has {younger}, which is newer than the requested point in time: copy to an empty "
             "location, or choose a later time."
         )
 

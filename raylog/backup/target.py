@@ -17,7 +17,7 @@ from itertools import count
 from raylog.backup.listing import Listing
 from raylog.model.errors import CorruptError, InvalidError, NotFoundError
 from raylog.model.ids import LeaderId
-from raylog.storage.checkpoint import NO_WRITER
+from raylog.storage.checkpoint import NO_WRITER, Checkpoint, write_checkpoint
 from raylog.storage.identity import (
     BucketRef,
     CopyRecord,
@@ -54,6 +54,8 @@ class Target:
         self._epochs: dict[str, int] = {}
         self.unflushed: frozenset[LeaderId] = frozenset()
         """The leaders whose unflushed records may be missing from the copy."""
+        self.protections: Checkpoint | None = None
+        """For a copy of the past: a metadata checkpoint with the protections that the source has gained since."""
 
     @classmethod
     async def open(cls, store: ObjectStore, source: ObjectStore, cluster_id: str) -> Target:
@@ -177,6 +179,8 @@ class Target:
         """Note that the target has all objects of the copy (``keys``). A first copy takes effect immediately. An
         update waits for ``commit``, so that it can be checked first."""
         assert self._record is not None, "begin() must be called first"
+        if self.protections is not None:
+            await write_checkpoint(self.store, METADATA_PREFIX, self.protections)
         self._epochs = {}
         for prefix, key in _last_objects(keys).items():
             if (last := await _header(self.store, key)) is not None:

@@ -8,25 +8,25 @@ a file or zones WAL are asked to flush, by a marker object in the bucket (``rayl
 
 Branching from the past needs the logs of that time and every object that they refer to. Creation fails if any is
 missing (``raylog.deletion.intents``). Records that were unflushed at that time are taken from later slots
-(``raylog.branches.unflushed``).
+(``raylog.backup.unflushed``).
 """
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection
 from contextlib import asynccontextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from raylog.backup.objects import SETTLE_S
+from raylog.backup.unflushed import Unflushed
 from raylog.branches.manage import clear
 from raylog.branches.metadata import Work, metadata_of_branch
-from raylog.branches.unflushed import Unflushed
 from raylog.bucket.open_transactions import make_consistent
 from raylog.bucket.parent_link import check_parent_link
-from raylog.bucket.present import Present, flushed_present
+from raylog.bucket.present import Present, flushed_present, require_flushed, silent_leaders_error
 from raylog.bucket.snapshot import begin_logs, log_ends, read_past, references
 from raylog.bucket.source import Source
-from raylog.controller.admin.remembered import remembered_by_branch
+from raylog.controller.admin.remembered import remembered_by_copy
 from raylog.controller.metadata.new_ids import new_cluster_id
 from raylog.controller.metadata.records import Record, encode_records
 from raylog.deletion.history import NOT_KEPT, keep_history
@@ -59,6 +59,10 @@ from raylog.storage.stores.moment import Moment
 from raylog.storage.stores.object_store import ObjectStore, first_object
 
 _LOG_CONCURRENCY: Final = 16
+_REMEDY: Final = (
+    "Start the cluster if it is down, and try again. If its WALs are lost, add --at-once to branch only the flushed "
+    "records."
+)
 
 Step = Callable[[str], None]
 """A progress callback, which receives a description of the current step."""
@@ -87,6 +91,7 @@ async def create_branch(
     step: Step = lambda _: None,
     kept: Collection[Work] = (),
     waits_for_wals: bool = True,
+    requires_flush: bool = True,
     at_ms: int | None = None,
     limits: Limits | None = None,
 ) -> Created:
@@ -94,10 +99,12 @@ async def create_branch(
     or with its state at ``at_ms``, a whole second in Unix milliseconds.
 
     ``kept`` lists the background work, such as links, that stays enabled in the branch. With ``waits_for_wals``, the
-    parent's leaders are asked to flush records that the branch would otherwise lack.
+    parent's leaders are asked to flush records that the branch would otherwise lack. ``requires_flush`` then makes it
+    an error if one of them may not have.
 
-    Raises InvalidError if the target is not empty, or if the parent has no cluster, has not retained that point in
-    time, or predates branches. Also raises CorruptError and RetryError. No branch exists after a failure.
+    Raises InvalidError for that error, if the target is not empty, or if the parent has no cluster, has not retained
+    that point in time, or predates branches. Also raises CorruptError and RetryError. No branch exists after a
+    failure.
     """
     limits = limits or Limits()
     await _check_empty(target)
@@ -111,6 +118,11 @@ async def create_branch(
         unflushed = Unflushed(parent, source, begun.moment_ms, clock)
         if at_ms is not None:
             await unflushed.add(begun.unsure, step, waits=waits_for_wals)
+        if waits_for_wals and requires_flush:
+            if at_ms is None:
+                begun = replace(begun, present=await require_flushed(parent, source, begun.present, _REMEDY))
+            elif silent := await unflushed.silent():
+                raise silent_leaders_error(silent, _REMEDY)
         keys = await begun.find_objects(references(source))
         if at_ms is not None and not await are_retained(parent, keys, at_ms, clock, await unflushed.later_slots()):
             raise InvalidError(NOT_KEPT)
@@ -118,7 +130,7 @@ async def create_branch(
         step("writing the branch")
         cluster_id = new_cluster_id(rng)
         records = metadata_of_branch(source.metadata, cluster_id, kept)
-        remembered = remembered_by_branch(source.metadata, now.metadata, parent.url)
+        remembered = remembered_by_copy(source.metadata, now.metadata, parent.url)
         if remembered != source.metadata.retention_defaults:
             records.append(remembered)
         link = ParentLink(number=begun.number, url=parent.url, keys=keys, cluster_id=source.metadata.cluster_id)
@@ -141,12 +153,17 @@ class HeldSnapshot:
     moment_ms: int
     source: Source
     """The parent's replayed logs as of ``moment_ms``."""
-    unsure: frozenset[LeaderId]
-    """The leaders that may have had unflushed records at ``moment_ms``."""
+    present: Present
+    """The outcome of the request to flush, which is empty if there was none."""
     find_objects: Callable[[Awaitable[KeySet]], Awaitable[KeySet]]
     """Waits for a search through index pages, and explains a missing page with the errors of ``hold_snapshot``."""
     pin_objects: Callable[[KeySet], Awaitable[None]]
     """Pins objects for the branch. Raises RetryError if creation took so long that garbage collection has resumed."""
+
+    @property
+    def unsure(self) -> frozenset[LeaderId]:
+        """The leaders that may have had unflushed records at ``moment_ms``."""
+        return self.present.unsure(self.source.metadata)
 
 
 @asynccontextmanager
@@ -202,12 +219,11 @@ async def hold_snapshot(
         except InvalidError, CorruptError:
             await _check_hold_exists(parent, begun)  # if the hold has expired, missing objects are no sign of damage
             raise
-        unsure = present.unsure(source.metadata)
         yield HeldSnapshot(
             number=number,
             moment_ms=moment_ms,
             source=source,
-            unsure=unsure,
+            present=present,
             find_objects=find_objects,
             pin_objects=pin_objects,
         )

@@ -17,8 +17,8 @@ from typing import Final
 
 from raylog.backup.listing import Listing
 from raylog.backup.objects import Copied, Step, copy_objects
-from raylog.branches.inherited import record_inherited_slots
 from raylog.branches.manage import link_of, plan_release
+from raylog.bucket.inherited import record_inherited_slots
 from raylog.bucket.parent_link import check_parent_link
 from raylog.bucket.snapshot import references
 from raylog.bucket.source import Source

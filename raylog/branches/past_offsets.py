@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from raylog.branches.unflushed import Unflushed
+from raylog.backup.unflushed import Unflushed
 from raylog.bucket.coordinator_logs import Commits, CoordinatorLogs, Transactions, group_positions
 from raylog.bucket.open_transactions import coordinator_records
 from raylog.bucket.present import Present, flush_leaders

@@ -18,10 +18,10 @@ from dataclasses import replace
 from itertools import starmap
 from typing import Final
 
+from raylog.backup.unflushed import Unflushed
 from raylog.branches.create import HeldSnapshot, hold_snapshot
 from raylog.branches.deleted_topic import find_deleted_topic
 from raylog.branches.past_offsets import offsets_at_deletion, offsets_at_snapshot
-from raylog.branches.unflushed import Unflushed
 from raylog.bucket.open_transactions import Commit, committing, end_transactions
 from raylog.bucket.source import Source
 from raylog.controller.metadata.entities import TopicState
@@ -93,11 +93,13 @@ async def find_topic(
                 state=encode_checkpoint([_handed(core) for core in by_leader[leader_id]]),
             )
             await write_handover(store, handover)
+        silent = await unflushed.silent()
     return PastTopic(
         configs=topic.configs,
         replication_factor=topic.replication_factor,
         next_wal=topic.next_wal,
         unsure=unflushed.unsure,
+        silent=silent,
         offsets=None if offsets is None else tuple(_moved(one, cores[one.partition.partition]) for one in offsets),
         partitions=tuple(
             PastPartition(partition.leader_id, handovers[partition.leader_id], core.epochs.latest)

@@ -2,13 +2,15 @@
 unflushed."""
 
 from collections.abc import Callable, Collection, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from raylog.bucket.source import Source
 from raylog.controller.metadata.state import MetadataState
 from raylog.leader_log.followed_log import FollowedLog
+from raylog.model.errors import InvalidError
 from raylog.model.ids import LeaderId
+from raylog.model.routing import TransactionsTopic
 from raylog.model.runtime.clock import Clock
 from raylog.storage.checkpoint import list_checkpoints
 from raylog.storage.common_moment import NOTICE_S, SnapshotResponse, request_snapshot
@@ -33,6 +35,8 @@ class Present:
     the slots whose modification times are early enough."""
     confirmed: frozenset[LeaderId] = frozenset()
     """The leaders that confirmed that ``ends`` covers everything that they had acknowledged."""
+    responded: frozenset[LeaderId] = frozenset()
+    """The leaders that flushed on request, although they agreed on no ``ends``."""
 
     def unsure(self, metadata: MetadataState) -> frozenset[LeaderId]:
         """Return the leaders whose unflushed records may be missing from the snapshot."""
@@ -61,7 +65,41 @@ async def flushed_present(source: Source, clock: Clock, step: Callable[[str], No
         await source.refresh_metadata()
         if ends := await _ends(source.store, leaders.union(source.metadata.leaders), responses, surely_before(request)):
             return Present(moment_ms=request.modified_ms + 1000 * NOTICE_S, ends=ends, confirmed=frozenset(responses))
-    return Present(moment_ms=until_ms)
+    return Present(moment_ms=until_ms, responded=frozenset(responses))
+
+
+async def require_flushed(store: ObjectStore, snapshot: Source, present: Present, remedy: str) -> Present:
+    """Check that a snapshot of the bucket ``store`` has every record that was acknowledged before it was requested, and
+    no partial transaction. Return ``present``, with the leaders that had stopped cleanly counted as confirmed.
+
+    ``snapshot`` must have replayed all logs as of ``present``. Raises InvalidError, which ends with ``remedy``, if
+    records may be missing. Also raises the store's errors.
+    """
+    unsure = present.unsure(snapshot.metadata)
+    if not unsure or await is_unstarted_copy(store):
+        return present
+    running = await not_closed(snapshot, unsure)
+    if silent := running - present.responded:
+        raise silent_leaders_error(silent, remedy)
+    if running and snapshot.metadata.topic(TransactionsTopic) is not None:
+        raise InvalidError(
+            "The leaders have flushed, but not for the same point in time, so the snapshot may have only part of a "
+            "transaction. Try again when the controller is running, its clock agrees with the bucket's, and no "
+            "partitions are moving. To accept partial transactions and the loss of unflushed records, add --at-once."
+        )
+    return replace(present, confirmed=present.confirmed | (unsure - running))
+
+
+def silent_leaders_error(silent: Collection[LeaderId], remedy: str) -> InvalidError:
+    return InvalidError(
+        "These leaders neither responded nor recorded a clean stop, so their WALs may have records that the bucket "
+        f"lacks: {', '.join(map(str, sorted(silent)))}. {remedy}"
+    )
+
+
+async def is_unstarted_copy(store: ObjectStore) -> bool:
+    """Return whether the bucket is a copy on which no cluster has started, and which therefore has no WAL."""
+    return not (await read_identity(store)).bucket_id and await is_copy(store)
 
 
 async def flush_leaders(source: Source, leaders: Collection[LeaderId], clock: Clock) -> frozenset[LeaderId]:
@@ -71,17 +109,19 @@ async def flush_leaders(source: Source, leaders: Collection[LeaderId], clock: Cl
     Nothing is written to the bucket if all have an object WAL or have stopped cleanly. Raises the store's errors.
     """
     wanted = Present().unsure(source.metadata).intersection(leaders)
-    if not wanted or (not (await read_identity(source.store)).bucket_id and await is_copy(source.store)):
-        return frozenset()  # a copy that no cluster has started on has no WAL
-    if not (running := await _not_closed(source, wanted)):
+    if not wanted or await is_unstarted_copy(source.store):
+        return frozenset()
+    await source.refresh_leaders()
+    if not (running := await not_closed(source, wanted)):
         return running
     responses = (await request_snapshot(source.store, running.issubset, clock)).responses
-    return await _not_closed(source, running.difference(responses))
-
-
-async def _not_closed(source: Source, leaders: frozenset[LeaderId]) -> frozenset[LeaderId]:
-    if leaders:
+    if silent := running.difference(responses):
         await source.refresh_leaders()
+    return await not_closed(source, silent)
+
+
+async def not_closed(source: Source, leaders: frozenset[LeaderId]) -> frozenset[LeaderId]:
+    """Return those of ``leaders`` that have not recorded a clean stop, as far as ``source`` has replayed their logs."""
     logs = [log for log in source.leaders if log.leader_id in leaders]
     closed = await in_parallel(FollowedLog.is_closed, logs, concurrency=_LOG_CONCURRENCY)
     return leaders.difference(log.leader_id for log, is_closed in zip(logs, closed, strict=True) if is_closed)

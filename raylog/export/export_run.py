@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from raylog.bucket.present import flush_leaders
+from raylog.bucket.present import flush_leaders, silent_leaders_error
 from raylog.export.broker_files import finish_folder, finish_logs
 from raylog.export.copier import Copier, Ends
 from raylog.export.exporter import Exporter
@@ -116,10 +116,7 @@ class ExportRun:
         except (InvalidError, RetryError) as error:
             raise InvalidError(f"Cannot ask the leaders to flush: {error} {_REMEDY}") from error
         if silent:
-            raise InvalidError(
-                f"These leaders neither responded nor recorded a clean stop, so their WALs may have records that the "
-                f"bucket lacks: {', '.join(map(str, sorted(silent)))}. {_REMEDY}"
-            )
+            raise silent_leaders_error(silent, _REMEDY)
         await self._exporter.refresh()
         await self.catch_up()
 

@@ -15,7 +15,7 @@ from raylog.storage.data_object import SlotMeta, decode_meta
 from raylog.storage.keys import handover_key, leader_prefix, slot_key
 from raylog.storage.log_replay import FIRST_SLOT, LogReplayer
 from raylog.storage.log_store import LogStore
-from raylog.storage.slot_events import TakeOver, WalPosition, closing_events
+from raylog.storage.slot_events import TakeOver, is_closing
 from raylog.storage.slot_format import Slot, SlotKind
 from raylog.storage.stores.object_store import ObjectMeta, ObjectStore
 
@@ -72,18 +72,21 @@ class FollowedLog:
     async def is_closed(self) -> bool:
         """Return whether the leader had no unflushed records as of the last slot read, because it had stopped cleanly
         or had never started. Raises CorruptError or RetryError."""
-        if self.next_slot == FIRST_SLOT:
+        return await self.was_closed(self.next_slot, self.epoch)
+
+    async def was_closed(self, next_slot: int, epoch: LogEpoch) -> bool:
+        """Return the result of ``is_closed`` for an earlier read position."""
+        if next_slot == FIRST_SLOT:
             return True
-        key = slot_key(self._prefix, self.next_slot - 1)
+        key = slot_key(self._prefix, next_slot - 1)
         try:
             record, meta = await self._log.read_slot(await self._store.head(key))
         except NotFoundError:
             return False
-        if record.kind is not SlotKind.APPEND or record.epoch != self.epoch or record.body_bytes:
+        if record.kind is not SlotKind.APPEND or record.epoch != epoch or record.body_bytes:
             return False
         with reading(f"'{key}'"):
-            events = list(decode_meta(meta).events)
-        return bool(events) and isinstance(events[-1], WalPosition) and events[-2:] == closing_events(events[-1])
+            return is_closing(decode_meta(meta).events)
 
     async def pass_over(self, found: ObjectMeta) -> SlotMeta:
         """Read the log's next slot, and return its metadata. This advances the read position, but does not apply the

@@ -2,7 +2,7 @@
 because producers set them.
 
 A file or zones WAL acknowledges batches long before they are flushed, so a slot's modification time does not show which
-of its batches existed at a point in time (``raylog.branches.unflushed``). Instead, each index row has *marks*, one for
+of its batches existed at a point in time (``raylog.backup.unflushed``). Instead, each index row has *marks*, one for
 each second in which batches were added to the row. In the WAL, a *tick* entry precedes the first batch of each second,
 so that a new leader reproduces the same marks after recovery.
 """

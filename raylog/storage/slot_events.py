@@ -104,6 +104,11 @@ def closing_events(position: WalPosition) -> list[WalPosition]:
     return [position, position]
 
 
+def is_closing(events: Sequence[SlotEvent]) -> bool:
+    """Return whether a slot without records is a closing slot, given its events."""
+    return bool(events) and isinstance(events[-1], WalPosition) and list(events[-2:]) == closing_events(events[-1])
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SegmentPut:
     """A log event that announces a segment which compaction is about to write. It protects the segment from garbage

@@ -5,7 +5,8 @@ from collections.abc import Iterator
 from typing import Any
 from unittest.mock import patch
 
-from raylog.branches import create, restore, unflushed
+from raylog.backup import unflushed
+from raylog.branches import create, restore
 from raylog.bucket import present, snapshot
 from raylog.deletion import collector, intents
 from raylog.deletion.pins import needed_by_branches

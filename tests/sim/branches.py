@@ -67,6 +67,7 @@ async def try_to_create(run: Run, process: Process, branch: Branch) -> None:
             limits=run.shape.limits,
             at_ms=branch.at_ms,
             waits_for_wals=branch.waits_for_wals,
+            requires_flush=False,  # a branch with missing records must be consistent too
         )
     except RaylogError as error:
         run.trace.event("no-branch", f"{process.name} {error}")

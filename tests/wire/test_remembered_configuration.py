@@ -14,6 +14,7 @@ from raylog.model.security import ListenerSecurity
 from tests.harness.cluster import PATIENCE_S
 from tests.harness.load import assert_eventually
 from tests.harness.standby import OFTEN, ends, status
+from tests.harness.steady_producer import read_all
 from tests.wire.test_branch_parents import later_time
 
 SASL = {"security": ListenerSecurity(sasl=True), "broker_configs": {"super.users": "User:admin"}}
@@ -99,17 +100,35 @@ def test_a_copy_of_a_secured_cluster_opens_only_on_request(start, tmp_path, kind
 
 
 @pytest.mark.long
-def test_a_branch_from_before_its_parent_was_secured_opens_only_on_request(start, tmp_path):
-    original, url = start(), (tmp_path / "copied").as_uri()
+@pytest.mark.parametrize("kind", ["branch", "backup", "repeated backup", "updated backup", "backup of a backup"])
+def test_a_copy_from_before_its_source_was_secured_opens_only_on_request(start, tmp_path, kind):
+    original, url, between = start(), (tmp_path / "copied").as_uri(), (tmp_path / "between").as_uri()
     assert run(["branch", "history", original.store_url, "--keep", "1h"]) == 0
     write(original)
     while_open = later_time()
     original.stop()
-    start(**SASL).stop()
-    assert run(["branch", "create", original.store_url, url, "--at", while_open]) == 0
+    start(security=SASL["security"], broker_configs={"raylog.audit.enable": "true"}).stop()
+    backup = ["store", "copy", "--verify", "--from", original.store_url, "--to"]
+    past = [*backup, url, "--until", while_open]
+    commands = {
+        "branch": [["branch", "create", original.store_url, url, "--at", while_open]],
+        "backup": [past],
+        "repeated backup": [past, past],
+        "updated backup": [past, [*backup, url]],
+        "backup of a backup": [[*backup, between, "--until", while_open], [*backup[:4], between, "--to", url]],
+    }
+    for command in commands[kind]:
+        assert run(command) == 0
     with pytest.raises(RefusedDeploymentError, match="requires SASL"):
         start("copy", store_url=url)
-    assert error_for_anonymous(start("copy", store_url=url, **NO_SASL)) is None
+    secured = start("copy", store_url=url, **SASL)
+    secured.add_user("admin", "secret")
+    write(secured, ADMIN)
+    assert static_settings(secured)["raylog.audit.enable"] == "true"
+    secured.stop()
+    opened = start("copy", store_url=url, **NO_SASL)
+    assert error_for_anonymous(opened) is None
+    assert read_all(opened.bootstrap, "payroll", [0])[0] == [b"salary"] * 2
 
 
 @pytest.mark.long

@@ -67,7 +67,7 @@ def create(
             "--at-once",
             help="Create the branch immediately, without first asking the parent cluster to flush its write-ahead "
             "logs (WALs) to the bucket. In the branch, topics with a 'file' or 'zones' WAL may then lack their "
-            "last few seconds of records.",
+            "last few seconds of records. Use this if the parent cluster and its WALs are lost.",
         ),
     ] = False,
 ) -> None:
@@ -75,7 +75,7 @@ def create(
 
     Start the branch with 'raylog serve --store BRANCH'. It has all topics, records, offsets, groups and users as of
     that time, and its writes do not affect the parent cluster. The parent retains the objects that the branch needs
-    until the branch is deleted or detached.
+    until the branch is deleted or detached. The command fails if the branch may lack acknowledged records.
     """
     if target.startswith("memory:"):
         raise InvalidError("A branch in memory would be lost when this command exits: specify a folder or a bucket.")
@@ -85,7 +85,8 @@ def create(
         f"Created branch {target} of {parent} as of {time_text(created.moment_ms)}: {count(created.topics, 'topic')}. "
         f"It shares {count(created.objects, 'object')} with its parent."
     )
-    warn_unflushed(created.unsure)
+    if at_once or at_ms is not None:
+        warn_unflushed(created.unsure)
     note(f"  try  raylog serve --store {shlex.quote(target)}")
 
 

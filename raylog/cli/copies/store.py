@@ -113,7 +113,7 @@ def copy(
             "--at-once",
             help="Start the backup immediately, without first asking the cluster to flush its write-ahead logs (WALs) "
             "to the bucket. In the backup, topics with a 'file' or 'zones' WAL may then lack their last few "
-            "seconds of records. This option has no effect with --until.",
+            "seconds of records. Use this if the cluster and its WALs are lost.",
         ),
     ] = False,
 ) -> None:
@@ -121,7 +121,7 @@ def copy(
 
     Run 'raylog serve' on the copy to recover every record, offset and topic as of that time. Repeating the command
     updates the copy incrementally, as long as no cluster has been started on it. Exits with status 1 if the copy is
-    incomplete.
+    incomplete, or may lack acknowledged records.
     """
     until_ms = None if until is None else time_of(until, "--until")
     outcome = asyncio.run(_copy(source, target, until_ms, verify=verify, waits_for_wals=not at_once))
@@ -129,7 +129,8 @@ def copy(
         f"Copied {count(outcome.objects, 'object')} ({outcome.size_bytes:,} bytes), {outcome.present:,} already "
         f"present; the copy is a snapshot as of {time_text(outcome.cut_ms)}."
     )
-    warn_unflushed(outcome.unsure)
+    if at_once or until_ms is not None:
+        warn_unflushed(outcome.unsure)
     _print_verdict(outcome.report)
     if outcome.is_rejected:
         note(

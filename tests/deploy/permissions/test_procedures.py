@@ -181,6 +181,7 @@ def test_back_up_with_a_flush_and_start_on_the_copy(cloud, primary, serve, fill,
 @long
 def test_a_read_only_account_backs_up_without_retrying_its_refused_write(cloud, primary, fill, raylog, caplog):
     fill(primary, "unflushed", wal="file")
+    primary.stop()
     account = cloud.account("read", "backup", is_enforced=True)
     source, copy = cloud.url(account, STORE), cloud.url(account, f"{BACKUPS}/2026-11-26")
     assert "nothing is missing" in raylog("store", "copy", "--from", source, "--to", copy, "--verify")

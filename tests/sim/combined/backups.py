@@ -92,7 +92,7 @@ async def _abandon_update(env: Environment, source: Site, backup: Place, previou
 
 async def copy(env: Environment, source: Place, target: Place, *, waits_for_wals: bool = False) -> CheckedCopy:
     """Run ``raylog store copy --verify``. The manual requires the machine's clock to agree with the store's."""
-    options = {"until_ms": None, "verify": True, "step": no_progress}
+    options = {"until_ms": None, "verify": True, "requires_flush": False, "step": no_progress}
     # Waiting for idle leaders can outlast this simulation's short grace period, so a repeated command has --at-once.
     waits = iter((waits_for_wals,))
     return await env.command(

@@ -45,7 +45,7 @@ async def create(estate: Estate, parent: Site, bucket: Place, moment: Moment | N
         await parent.stop(in_order=False)
     # Waiting for idle leaders can outlast this simulation's short grace period, so a repeated command has --at-once.
     waits = iter((env.chance(0.8),))
-    options = {"at_ms": moment and moment.at_ms, "limits": env.limits}
+    options = {"at_ms": moment and moment.at_ms, "limits": env.limits, "requires_flush": False}
     began_s = env.now_s
     try:
         created = await env.command(

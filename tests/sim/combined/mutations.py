@@ -6,9 +6,9 @@ from dataclasses import replace
 from typing import Any
 from unittest.mock import patch
 
-from raylog.backup import copy, first_start, objects
+from raylog.backup import copy, first_start, objects, unflushed
 from raylog.backup.target import Target
-from raylog.branches import create, deleted_topic, detach, manage, unflushed
+from raylog.branches import create, deleted_topic, detach, manage
 from raylog.bucket import parent_link
 from raylog.bucket.source import Source
 from raylog.controller.admin import inherited_retention, past_topics

@@ -15,7 +15,8 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from itertools import chain
 from typing import Final
 
-from raylog.branches.inherited import inherited_slots
+from raylog.bucket.inherited import inherited_slots
+from raylog.bucket.present import is_unstarted_copy
 from raylog.bucket.source import Source
 from raylog.deletion.history import NOT_KEPT
 from raylog.leader.flush.write_buffer import WriteBuffer
@@ -32,7 +33,7 @@ from raylog.storage.data_object import IndexRow, SlotMeta
 from raylog.storage.in_parallel import in_parallel
 from raylog.storage.keys import leader_prefix, number_of
 from raylog.storage.log_replay import slot_of_log
-from raylog.storage.slot_events import Adopt, BackfillChanged, SlotEvent, TakeOver
+from raylog.storage.slot_events import Adopt, BackfillChanged, SlotEvent, TakeOver, is_closing
 from raylog.storage.slot_format import RECORD_BYTES
 from raylog.storage.store_clock import CLOCK_SKEW_MS
 from raylog.storage.stores.object_store import ObjectMeta, ObjectStore
@@ -59,6 +60,20 @@ class Unflushed:
         """The leaders whose unflushed records may still be missing from the snapshot, even though ``add`` searched for
         them."""
         return frozenset(one for one, tail in self._tails.items() if not tail.is_whole)
+
+    @property
+    def late(self) -> frozenset[LeaderId]:
+        """The leaders that have flushed records from before the snapshot's time only after that time."""
+        return frozenset(one for one, tail in self._tails.items() if tail.has_earlier_batches)
+
+    async def silent(self) -> frozenset[LeaderId]:
+        """Return the leaders whose WALs may still hold records of the snapshot, because they have neither flushed nor
+        stopped cleanly since its time. Call this after ``add``. Raises CorruptError and RetryError."""
+        behind = {one: tail for one, tail in self._tails.items() if not tail.has_ended}
+        if not behind or await is_unstarted_copy(self._store):
+            return frozenset()
+        await in_parallel(_Tail.end_if_closed, behind.values(), concurrency=_LOG_CONCURRENCY)
+        return frozenset(one for one, tail in behind.items() if not tail.has_ended)
 
     async def later_slots(self) -> Mapping[str, int]:
         """Return the slots that the snapshot may use even though they were written after its time. The result maps each
@@ -107,7 +122,10 @@ class _Tail:
         self._at_ms = at_ms
         self._adoptions: dict[TopicPartition, Adopt | TakeOver] = {}
         self._lacks_batches = False
+        self._start = log.next_slot, log.epoch
+        self._has_closing_slot = False
         self.slots: list[ObjectMeta] = []
+        self.has_earlier_batches = False
         self.has_ended = False
         """Whether the search for this log's unflushed records is over, so that no more slots need to be read."""
 
@@ -124,12 +142,18 @@ class _Tail:
         except NotFoundError as error:
             raise InvalidError(NOT_KEPT) from error
 
+    async def end_if_closed(self) -> None:
+        """End the search if the leader had stopped cleanly at the snapshot's time, or has done so since."""
+        self.has_ended = self._has_closing_slot or await self._log.was_closed(*self._start)
+
     async def _add(self, slot: int, meta: SlotMeta) -> None:
+        self._has_closing_slot |= not meta.index and is_closing(meta.events)
         if meta.index and not meta.marks:  # written by an earlier version, or by a leader with an object WAL
             self.has_ended = self._lacks_batches = True
             return
         self._adoptions |= {event.partition: event for event in meta.events if isinstance(event, Adopt | TakeOver)}
         earlier, self.has_ended = _earlier(meta, self._at_ms // 1000)
+        self.has_earlier_batches |= bool(earlier)
         for partition in [partition for partition in earlier if partition in self._adoptions]:
             self._adopt(slot, self._adoptions.pop(partition))
         fitting = {partition: rows for partition, rows in earlier.items() if self._continues_log(partition, rows[0])}
