@@ -67,6 +67,15 @@ def writer():
     return start_client("write")
 
 
+@pytest.fixture(autouse=True)
+def group_keeps_up(request):
+    """``helm test`` fails if a group's records have waited for ten minutes, which a few steps take together."""
+    if "writer" in request.fixturenames:
+        request.getfixturevalue("writer")
+        writes_continue()
+        output_of(start_client("resume"))
+
+
 def writes_continue():
     kubectl("exec", "client", "--", "sh", "-c", "rm -f progress; until [ -e progress ]; do sleep 1; done")
 
