@@ -55,6 +55,8 @@ class FailureDetector:
         self._known = away
         self.in_doubt: frozenset[str] = frozenset()
         """The nodes that were spared in the last round, because the controller may be cut off."""
+        self.may_be_cut_off = False
+        """Whether the last round suggests a cut, also one that began before the nodes' first responses."""
 
     def away(
         self,
@@ -84,6 +86,9 @@ class FailureDetector:
         is_proven, was_cut_off = fallen_silent <= lost, bool(self.in_doubt)
         is_cut_off = not is_proven and _seems_cut_off({id_: answers[id_] for id_ in monitored}, zones, own_zone)
         self.in_doubt = frozenset(fallen_silent if is_cut_off else ())
+        self.may_be_cut_off = is_cut_off or (
+            bool(waited_for) and _seems_cut_off({id_: answers[id_] for id_ in monitored | waited_for}, zones, own_zone)
+        )
         if is_proven or not (is_cut_off or was_cut_off):
             self._away |= fallen_silent
         return self._away
@@ -151,7 +156,7 @@ class NodeWatch:
             return
         away = self._detect(answered, names, now_s)
         watch = self._leaders.watch
-        watch.is_cut_off = bool(self._detector.in_doubt)
+        watch.is_cut_off = self._detector.may_be_cut_off
         if away == self._nodes.away:
             return
         lost = self._nodes.set_unreachable(away)

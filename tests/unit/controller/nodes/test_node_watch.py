@@ -255,3 +255,11 @@ def test_leaders_of_a_lost_node_are_spread_over_the_others():
         state.apply(LeaderAdded(leader_id=leader_id, wal_class="file", node="b"))
     counts = Counter("aac")
     assert sorted(home(leader, [_node("a"), _node("c")], counts) for leader in state.leaders.values()) == list("aacc")
+
+
+@pytest.mark.parametrize(("silent", "may_be_cut_off"), [("bcd", True), ("b", False), ("", False)])
+def test_a_cut_is_suspected_before_the_nodes_first_responses(silent, may_be_cut_off):
+    """Otherwise, the controller would restart the silent roles, and kill them when the cut heals."""
+    detector = FailureDetector()
+    assert not detector.away({node: node not in silent for node in "abcd"}, 0.0)
+    assert detector.may_be_cut_off == may_be_cut_off
