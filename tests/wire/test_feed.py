@@ -17,6 +17,7 @@ from raylog.model.limits import Limits
 from raylog.model.limits.rounds import RoundLimits
 from raylog.model.runtime.rounds import Pace
 from raylog.protocol.internal.publisher import Publisher
+from raylog.storage.mounts import NetworkMount
 from raylog.storage.wals import wal_disk
 from raylog.storage.wals.file_wal import FileWal
 from tests.harness.cluster import running
@@ -154,7 +155,8 @@ def test_records_that_bypass_the_wal_reach_a_waiting_consumer(anywhere, connect)
 
 
 def test_records_reach_a_waiting_consumer_while_the_wal_is_stalled(tmp_path, connect, monkeypatch):
-    monkeypatch.setattr(wal_disk, "network_mount", lambda _: SimpleNamespace(direct_flag=0))
+    mount = NetworkMount(point=tmp_path, kind="ceph", options=frozenset())
+    monkeypatch.setattr(wal_disk, "network_mount", lambda _: mount)
     is_up, commit = threading.Event(), FileWal._write_and_check_fence
     monkeypatch.setattr(FileWal, "_write_and_check_fence", lambda self, writes: (is_up.wait(), commit(self, writes)))
     is_up.set()
