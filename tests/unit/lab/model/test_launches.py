@@ -32,11 +32,12 @@ def launched_by_ray(speed):
     from ray.autoscaler.v2.instance_manager.reconciler import Reconciler
 
     def instances(zones):
-        return [SimpleNamespace(instance_type=zone, status_history=[], number=at) for at, zone in enumerate(zones)]
+        return [SimpleNamespace(instance_type=zone, number=at) for at, zone in enumerate(zones)]
 
+    manager = SimpleNamespace(get_first_status_transition_time_ns=lambda instance, status: instance.number)
     queued, sizes = instances("bca" * 8), [7]
     while queued:
-        due = Reconciler._compute_to_launch(queued, [], instances("abc" * 2), speed, launches.LAUNCHES_MAX)
+        due = Reconciler._compute_to_launch(manager, queued, [], instances("abc" * 2), speed, launches.LAUNCHES_MAX)
         queued = [one for one in queued if one not in due[one.instance_type]]
         sizes.append(31 - len(queued))
     return sizes
