@@ -11,7 +11,6 @@ import pytest
 
 from raylog.actors import head_probe
 from raylog.actors.head_probe import HeadProbe
-from raylog.actors.ray_internals import gcs_responds
 
 _BLOCKED_COMMAND = """
 import sys, threading
@@ -25,15 +24,18 @@ with head_probe.exiting_without_head(lambda: sys.argv[1], SystemClock()):
 
 
 @pytest.fixture
-def suspended() -> Iterator[str]:
-    """An address that accepts connections and never responds, like a GCS after SIGSTOP."""
+def suspended(monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
+    """An address that accepts connections and never responds, like a GCS after SIGSTOP. Ray sends no request without a
+    token, and caches the token, so the tests probe from a new process."""
+    monkeypatch.setenv("RAY_AUTH_TOKEN", "token")
     with socket.create_server(("127.0.0.1", 0)) as server:
         yield f"127.0.0.1:{server.getsockname()[1]}"
 
 
 @pytest.mark.long
 def test_accepting_a_connection_is_not_a_response(suspended: str) -> None:
-    assert not gcs_responds(suspended, 0.1)
+    probe = f"from raylog.actors.ray_internals import gcs_responds; print(gcs_responds('{suspended}', 0.1))"
+    assert subprocess.check_output([sys.executable, "-c", probe], text=True, timeout=60) == "False\n"
 
 
 @pytest.mark.long
