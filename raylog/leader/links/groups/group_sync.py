@@ -254,21 +254,31 @@ class GroupChecks:
         Only offsets for this link's topics are imported, and they never overwrite offsets committed here. Nothing is
         imported while the group has members connected to this cluster.
         """
-        offered = source_offsets.to_keep(seen, self._topics)
-        linked = {place: one for place, one in offered.items() if self._groups.ends.is_copy(link, one.topic)}
-        capped = await self._groups.ends.capped(link, linked, here.offsets)
-        there, own = self._groups.known(core, here.group_id), core.groups.get(here.group_id)
-        if (own is not None and not own.is_empty) or (there is not None and there.connected):
+        if self._has_members_here(core, here.group_id):
             return
-        kept, taken = here.offsets, self._taken.setdefault(here.group_id, {})
-        wanted = {
-            place: one
-            for place, one in capped.items()
-            if self._topics.link_of(one.topic) == link and kept.get(place) == taken.get(place)
-        }
-        if offsets := source_offsets.changed(wanted, kept):
-            taken.update({(one.topic, one.partition): one for one in offsets})
+        offered = self._inheritable(link, here, source_offsets.to_keep(seen, self._topics))
+        capped = await self._groups.ends.capped(link, offered, here.offsets)
+        if self._has_members_here(core, here.group_id):  # one may have joined meanwhile
+            return
+        if offsets := source_offsets.changed(self._inheritable(link, here, capped), here.offsets):
+            self._taken.setdefault(here.group_id, {}).update({(one.topic, one.partition): one for one in offsets})
             await here.settle(here.home, offsets)
+
+    def _has_members_here(self, core: GroupCoordinator, group_id: str) -> bool:
+        there, own = self._groups.known(core, group_id), core.groups.get(group_id)
+        return (own is not None and not own.is_empty) or (there is not None and bool(there.connected))
+
+    def _inheritable(
+        self, link: str, here: LocalGroup, offsets: dict[Place, OffsetToCommit]
+    ) -> dict[Place, OffsetToCommit]:
+        """Return the ``offsets`` of the link's copies, except where the group has committed its own here."""
+        kept, taken = here.offsets, self._taken.get(here.group_id, {})
+        return {
+            place: one
+            for place, one in offsets.items()
+            if self._topics.link_of(one.topic) == link and self._groups.ends.is_copy(link, one.topic)
+            if kept.get(place) == taken.get(place)
+        }
 
 
 _FAST_POLL_S: Final = 0.5
