@@ -172,14 +172,13 @@ class Promotions:
             self._metadata.submit([TopicsHeld(topic_ids=following, is_held=True)])
 
     def _final_ends(self, promoted: Iterable[TopicId]) -> list[SourceLeft]:
-        """Return the records that store how far these topics were copied, unless their source will follow them. For a
-        forced promotion, the leaders' last reports may be too low, which can only make consumers repeat records."""
+        """Return the records that store how far these topics were copied. For a forced promotion, the leaders' last
+        reports may be too low, which can only make consumers repeat records."""
         state = self._metadata.planned
         ends: defaultdict[str, dict[str, tuple[int, ...]]] = defaultdict(dict)
         for topic in (state.topics[topic_id] for topic_id in promoted):
-            if topic.topic_id not in state.links[topic.link].kept:
-                reports = reports_of(topic, self._copies)
-                ends[topic.link][topic.name] = tuple(-1 if each is None else each.end_offset for each in reports)
+            reports = reports_of(topic, self._copies)
+            ends[topic.link][topic.name] = tuple(-1 if each is None else each.end_offset for each in reports)
         return [SourceLeft(name=link, end_offsets=own) for link, own in ends.items()]
 
     def _next(self, now_s: float) -> Iterator[TopicId]:

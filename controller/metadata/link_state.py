@@ -63,6 +63,7 @@ def apply_to_links(
                     promoted=link.promoted - ids,
                     returned=link.returned | ids,
                     is_given_up=False,
+                    left_at=_without(link.left_at, *(topics[topic_id].name for topic_id in ids)),
                 )
                 for topic_id in ids:
                     store(replace(topics[topic_id], link=name, followed_by=""))
@@ -87,9 +88,10 @@ def forget_topic(links: dict[str, Link], topic: TopicState) -> None:
             )
 
 
-def _without[T](by_topic: Mapping[str, T], name: str) -> dict[str, T]:
+def _without[T](by_topic: Mapping[str, T], *names: str) -> dict[str, T]:
     rest = dict(by_topic)
-    rest.pop(name, None)
+    for name in names:
+        rest.pop(name, None)
     return rest
 
 

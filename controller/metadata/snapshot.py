@@ -55,8 +55,6 @@ def _links(state: MetadataState) -> Iterator[Record]:
     for link in state.links.values():
         if link.source_ids:
             yield records.SourceTopicsIdentified(name=link.name, source_ids=dict(link.source_ids))
-        if link.left_at:
-            yield records.SourceLeft(name=link.name, end_offsets=dict(link.left_at))
     yield from state.followed.values()
 
 
@@ -109,6 +107,8 @@ def _topics_of_links(state: MetadataState, promoted: Collection[TopicId]) -> Ite
     if again := all_of(lambda link: link.returned & link.promoted):
         yield records.TopicsPromoted(topic_ids=again)
     for link in state.links.values():
+        if link.left_at:  # after TopicsReturned, which would remove the entries of topics that were promoted again
+            yield records.SourceLeft(name=link.name, end_offsets=dict(link.left_at))
         if link.is_given_up:
             yield records.SourceGivenUp(name=link.name)
     if held := all_of(lambda link: link.held):

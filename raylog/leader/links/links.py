@@ -68,7 +68,7 @@ class Links:
         self._record_sync = RecordSync(environment, sources, reader)
         self._holds = Holds(environment, sources, peers, on_ready=self._report_due.set)
         self.produce = LinkedProduce(environment, sources, write, self.transactions, self._holds)
-        self.groups = LinkedGroups(environment, coordinators.groups, sources, peers, self.transactions)
+        self.groups = LinkedGroups(environment, controller, coordinators.groups, sources, peers, self.transactions)
         self._primary = PrimaryCopier(environment, write, self.groups, open_primary, self._report_due.set)
         self.coordinated = CoordinatedTransactions(
             sources, coordinators.transactions, environment.clock, decides=self.groups.topics.may_be_linked

@@ -155,6 +155,9 @@ class FakeController:
             self.copied_version = version
             self._changed.notify_all()
 
+    async def replicated_back(self, partitions: Sequence[TopicPartition]) -> dict[TopicPartition, int]:
+        return {}
+
     async def report_linked_groups(
         self,
         leader_id: LeaderId,

@@ -2,10 +2,11 @@
 
 import asyncio
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from typing import Any, NamedTuple
 
 import pytest
+from confluent_kafka import Consumer, KafkaError, TopicPartition
 
 from raylog.leader.links.partition_copy import PartitionCopy
 from raylog.model.limits import Limits
@@ -121,3 +122,18 @@ def test_a_share_group_resumes_at_the_end_of_the_copy(lagging: Lagging, is_lost:
     until_looked_at(target, topic)
     with member_of(target, topic) as member:
         assert work(member, 10) == [b"new"] * 10
+
+
+def test_a_running_consumer_beyond_the_copy_gets_offset_out_of_range(lagging: Lagging) -> None:
+    """Its position has no leader epoch, so Kafka would respond likewise after an unclean leader election."""
+    source, target, _, topic, _, _ = lagging
+    commit(source, topic, topic, AHEAD)
+    settings = {"group.id": topic, "auto.offset.reset": "error", "enable.auto.commit": False}
+    with closing(Consumer({"bootstrap.servers": target.bootstrap, **settings})) as consumer:
+        [position] = consumer.committed([TopicPartition(topic, 0)], timeout=20)
+        assert (position.offset, position.leader_epoch) == (AHEAD, None)
+        consumer.assign([position])
+        assert consumer.poll(1) is None, "it waits for the copy"
+        lagging.force()
+        error = consumer.poll(20).error()
+        assert error.code() == KafkaError._AUTO_OFFSET_RESET and "Offset out of range" in error.str()

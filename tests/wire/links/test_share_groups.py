@@ -57,19 +57,19 @@ def work(member, count):
     return [bytes(record[3]) for record in found]
 
 
-def start_of(cluster, topic):
+def start_of(cluster, group_id):
     connection = Connection(cluster.bootstrap)
-    asked = connection.part(90, 0, "DescribeShareGroupOffsetsRequestGroup", group_id=topic, topics=None)
+    asked = connection.part(90, 0, "DescribeShareGroupOffsetsRequestGroup", group_id=group_id, topics=None)
     (group,) = connection.ask(90, 0, "DescribeShareGroupOffsets", groups=(asked,)).groups
     connection.close()
     return next((at.start_offset for each in group.topics for at in each.partitions if not at.partition_index), None)
 
 
-def reset(cluster, topic, offset):
+def reset(cluster, topic, offset, group=None):
     connection = Connection(cluster.bootstrap)
     part = connection.part(91, 0, "AlterShareGroupOffsetsRequestPartition", partition_index=0, start_offset=offset)
     asked = connection.part(91, 0, "AlterShareGroupOffsetsRequestTopic", topic_name=topic, partitions=(part,))
-    assert not connection.ask(91, 0, "AlterShareGroupOffsets", group_id=topic, topics=(asked,)).error_code
+    assert not connection.ask(91, 0, "AlterShareGroupOffsets", group_id=group or topic, topics=(asked,)).error_code
     connection.close()
 
 

@@ -30,16 +30,19 @@ from raylog.coordination.refusals import refusal
 from raylog.leader.coordinators.group_coordinators import GroupCoordinators
 from raylog.leader.coordinators.runtime import MakeEvent
 from raylog.leader.environment import Environment
-from raylog.leader.links.groups import source_offsets, stray_offsets
+from raylog.leader.links.groups import source_offsets
+from raylog.leader.links.groups.common_ends import CommonEnds
 from raylog.leader.links.groups.copy_ends import CopyEnds, within
 from raylog.leader.links.groups.group_state import GroupState, own_request
 from raylog.leader.links.groups.homes import HERE, GroupHomes, LinkedTopics
 from raylog.leader.links.groups.share_offsets import ShareOffsets
 from raylog.leader.links.groups.source_coordinators import SourceCoordinators
 from raylog.leader.links.groups.source_group import Phase, SourceGroup
+from raylog.leader.links.groups.stray_offsets import StrayOffsets
 from raylog.leader.links.transactions import LinkedTransactions
 from raylog.leader.peers import Peers
 from raylog.leader.sources import Sources
+from raylog.model.controller_calls import ControllerClient
 from raylog.model.errors import RetryError, StaleRouteError
 from raylog.model.ids import ProducerId, TopicId
 from raylog.protocol.internal.coordination import ClientContext, JoinsInSource
@@ -223,6 +226,7 @@ class LinkedGroups:
     def __init__(
         self,
         environment: Environment,
+        controller: ControllerClient,
         own: GroupCoordinators,
         sources: Sources,
         peers: Peers,
@@ -236,7 +240,9 @@ class LinkedGroups:
         self.consumers = SourceConsumers(self.source, self.topics)
         self.homes = GroupHomes(sources, self.topics, self.source)
         self.ends = CopyEnds(peers, sources, self.topics)
-        self.shares = ShareOffsets(environment, own, sources, self.topics, self.source, self.ends)
+        common = CommonEnds(controller, sources, self.topics)
+        self.shares = ShareOffsets(environment, own, sources, self.topics, self.source, self.ends, common=common)
+        self._strays = StrayOffsets(sources, common)
         self._transactions = transactions
         self._groups: dict[str, tuple[GroupCoordinator, SourceGroup]] = {}
         """Groups that a source cluster coordinates, or soon will, each with the local coordinator instance that
@@ -313,7 +319,7 @@ class LinkedGroups:
     async def offsets_to_keep(self, link: str, here: LocalGroup, seen: GroupState) -> dict[Place, OffsetToCommit]:
         """Return the offsets that the local coordinator must store for a group, given its state in the link's source.
         Raises RetryError if the source is unavailable."""
-        valid = await stray_offsets.rewound(self.sources, link, seen.offsets, here.offsets, here.staged)
+        valid = await self._strays.rewound(link, seen.offsets, here.offsets, here.staged)
         wanted = source_offsets.to_keep(seen._replace(offsets=valid), self.topics)
         return await self.ends.capped(link, wanted, here.offsets)
 
@@ -354,7 +360,7 @@ class LinkedGroups:
                 own = here.ask(event)
                 there = await self.source.ask(group.link, event)
                 known = await own
-                there = await stray_offsets.rewound_response(self.sources, group.link, there, here.offsets, here.staged)
+                there = await self._strays.rewound_response(group.link, there, here.offsets, here.staged)
                 return source_offsets.fetched(request, there, known, self.topics, group.link)
             case ConsumerGroupHeartbeatRequest():
                 return await self.consumers.heartbeat(group.link, event)
@@ -379,8 +385,8 @@ class LinkedGroups:
         """Forward a transactional offset commit, after adding the group to the transaction in the source.
 
         The source commits the offsets when the transaction ends. Offsets for topics that the source lacks go to the
-        local coordinator instead, and share the same outcome. Offsets for topics whose logs have diverged go to both,
-        so that they do not count as stray (``stray_offsets``).
+        local coordinator instead, and share the same outcome. Offsets for promoted topics go to both, so that they do
+        not count as stray (``stray_offsets``).
         """
         request = event.request
         producer = ProducerId(request.producer_id), request.producer_epoch
@@ -394,12 +400,12 @@ class LinkedGroups:
             request, producer_id=producer_id(joined.producer_id), producer_epoch=i16(joined.producer_epoch)
         )
         codes = codes_of(await self.source.ask(link, event._replace(request=known_there)))
-        diverged = {} if (known := self.sources.link(link)) is None else known.left_at
+        promoted = {} if (known := self.sources.link(link)) is None else known.left_at
         own = {
             place
             for place, code in codes.items()
             if (code is ErrorCode.unknown_topic_or_partition and self.topics.link_of(place.topic) is None)
-            or (code is ErrorCode.none and place.topic in diverged)
+            or (code is ErrorCode.none and place.topic in promoted)
         }
         if own:
             codes |= codes_of(await here.ask(event._replace(request=_only(request, own))))

@@ -9,7 +9,8 @@ From the source, in each round and before a member joins:
 - A partition that the group lacks here gets the source's offset.
 - While a topic is linked, a group that has never had members here mirrors the source. Any other empty group moves
   forward when the source's offset does, so that a reset in this cluster stays.
-- The first round after a promotion is the last. The source's later offsets need not refer to this cluster's records.
+- The first round after a promotion is the last. It takes no offset beyond the records that both clusters are known to
+  have (``common_ends``).
 
 To the source, once the group has had members here:
 
@@ -33,6 +34,7 @@ from raylog.coordination.share.group import ShareGroup
 from raylog.leader.coordinators.group_coordinators import GroupCoordinators
 from raylog.leader.coordinators.runtime import MakeEvent
 from raylog.leader.environment import Environment
+from raylog.leader.links.groups.common_ends import CommonEnds
 from raylog.leader.links.groups.copy_ends import CopyEnds
 from raylog.leader.links.groups.group_state import own_request
 from raylog.leader.links.groups.homes import LinkedTopics
@@ -88,6 +90,8 @@ class ShareOffsets:
         topics: LinkedTopics,
         source: SourceCoordinators,
         ends: CopyEnds,
+        *,
+        common: CommonEnds,
     ) -> None:
         self._logger = environment.logger
         self._own = own
@@ -95,6 +99,7 @@ class ShareOffsets:
         self._topics = topics
         self._source = source
         self._ends = ends
+        self._common = common
         self._copied: dict[str, dict[str, _Copied]] = {}
         """By link and group."""
 
@@ -182,12 +187,13 @@ class ShareOffsets:
         promoted = {place for place in there if self._topics.link_of(place[0]) != link.name}
         copied.final &= promoted
         there = {
-            place: _before_divergence(link, place, start)
+            place: start
             for place, start in there.items()
             if place not in copied.final
             and not (link.is_given_up and place in promoted)
             and place[1] < self._topics.partition_count(place[0])
         }
+        there |= await self._common.exceeded_by(link.name, there)
         due = [place for place, start in there.items() if self._takes(group_id, place, start, copied)]
         ends = await self._ends.of(due)
         starts = {place: min(start, ends.get(place, start)) for place, start in there.items()}
@@ -270,12 +276,6 @@ class ShareOffsets:
         if topic_id is None:
             raise RetryError(f"Topic '{place[0]}' has been deleted.")
         return TopicPartition(topic_id, place[1])
-
-
-def _before_divergence(link: Link, place: Place, start: int) -> int:
-    """Cap a start offset from the source at the partition's end at its promotion, if that is known."""
-    ends = link.left_at.get(place[0], ())
-    return min(start, ends[place[1]]) if place[1] < len(ends) and ends[place[1]] >= 0 else start
 
 
 def _event(group_id: str, request: Any) -> MakeEvent:

@@ -4,9 +4,12 @@ import asyncio
 
 import pytest
 
+from raylog.controller.metadata.records import TopicsReturned
+from raylog.controller.metadata.snapshot import records_of
+from raylog.controller.metadata.state import MetadataState
 from raylog.model.errors import InvalidError
-from raylog.model.ids import LeaderId, LogEpoch
-from raylog.model.links import LinkDeletion, Promotion, Return, When
+from raylog.model.ids import LeaderId, LogEpoch, TopicPartition
+from raylog.model.links import Link, LinkDeletion, Promotion, Return, When
 from raylog.model.routing import GroupsTopic
 from tests.unit.controller.links.test_promotions import linked
 
@@ -117,3 +120,30 @@ async def test_an_abandoned_source_stays_abandoned_after_a_controller_restart(li
     await linked.restart()
     leader_id = LeaderId(linked.topic.partitions[0].leader_id)
     assert await linked.controller.report_linked_groups(leader_id, LogEpoch(1), -1, -1, []) == ("old",)
+
+
+async def test_only_replication_back_to_the_source_advances_the_common_end(linked):
+    partition = TopicPartition(linked.topic.topic_id, 0)
+    await promote(linked)
+    await linked.report(source_end_offset=15)  # from a leader that has not seen the promotion yet
+    assert await linked.controller.replicated_back([partition]) == {}
+    await linked.report(is_followed=True, end_offset=14, source_end_offset=12)
+    assert await linked.controller.replicated_back([partition]) == {partition: 12}
+
+
+async def test_a_checkpoint_keeps_where_a_topic_ended_at_its_second_promotion(linked):
+    await promote(linked)
+    linked.metadata.submit([TopicsReturned(topic_ids=(linked.topic.topic_id,))])
+    await linked.metadata.settled()
+    assert linked.metadata.durable.links["old"].common_end("orders", 0) is None
+    await promote(linked)
+    restored = MetadataState()
+    for record in records_of(linked.metadata.durable):
+        restored.apply(record)
+    assert restored.links["old"].common_end("orders", 0) == 10
+
+
+@pytest.mark.parametrize(("partition", "replicated_to", "end"), [(0, 0, 7), (0, 9, 9), (1, 0, 0), (1, 4, 4), (2, 0, 0)])
+def test_an_unknown_end_admits_no_offset(partition, replicated_to, end):
+    link = Link(name="old", bootstrap="", left_at={"orders": (7, -1)})
+    assert link.common_end("orders", partition, replicated_to=replicated_to) == end
