@@ -189,10 +189,8 @@ class PastTopic:
     replication_factor: int
     next_wal: str
     partitions: tuple[PastPartition, ...]
-    unsure: frozenset[LeaderId] = frozenset()
-    """The leaders whose WALs may have held additional records of the topic."""
     silent: frozenset[LeaderId] = frozenset()
-    """Those of ``unsure`` that may still hold such records, because they did not flush on request."""
+    """The leaders whose WALs may still hold records of the topic, because they did not flush on request."""
     offsets: tuple[GroupOffset, ...] | None = ()
     """The groups' positions, under the topic's new id. None if the bucket has not retained them."""
 

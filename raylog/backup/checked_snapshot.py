@@ -67,9 +67,10 @@ async def check_past(
             f"{', '.join(map(str, sorted(late)))}. For a complete copy, run 'raylog branch create --at' and then "
             f"'raylog branch detach'. Otherwise, {_ACCEPT}"
         )
+    unflushed.require_complete(f"Otherwise, {_ACCEPT}")
     if silent:
         raise silent_leaders_error(silent, _REMEDY)
-    return replace(present, confirmed=unsure - unflushed.unsure)
+    return replace(present, confirmed=unsure)
 
 
 def _unchecked(error: Exception) -> InvalidError:

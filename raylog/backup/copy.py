@@ -54,13 +54,12 @@ async def copy_and_check(
     rng: Random,
     step: Step,
     waits_for_wals: bool = True,
-    requires_flush: bool = True,
 ) -> CheckedCopy:
     """Back up the bucket ``source`` to ``target`` as of the time ``until_ms``, or as of now if that is None. Then check
     the copy. Return the totals and the check's report, which lists any objects that are missing or damaged.
 
-    With ``waits_for_wals``, the source's leaders are asked to flush. ``requires_flush`` then makes it an error, before
-    anything is copied, if the backup may still lack acknowledged records.
+    With ``waits_for_wals``, the source's leaders are asked to flush. If the backup may still lack acknowledged records,
+    that is an error, and nothing is copied.
 
     Raises InvalidError for that error, if the source has no cluster or is incomplete at that time, or if the target is
     neither empty nor an unused, earlier backup of the source. Raises RetryError if a store is unavailable or objects
@@ -74,7 +73,6 @@ async def copy_and_check(
     checked = await Target.open(target, source, await _cluster_id(now))
     await checked.check_owner(await _cluster_id(Source(target, clock=clock, rng=rng, limits=LogLimits())))
     check = partial(check_bucket, verify=verify, clock=clock, rng=rng, step=step)
-    is_strict = waits_for_wals and requires_flush
 
     def say(what: str) -> None:
         step(what, 0, None)
@@ -89,18 +87,20 @@ async def copy_and_check(
             failure = error
         cut_ms = (present.moment_ms or clock.wall_ms()) if until_ms is None else until_ms
         await clock.sleep(SETTLE_S if present.moment_ms else max(0.0, SETTLE_S - (clock.wall_ms() - cut_ms) / 1000))
-        snapshot = Source(Moment(source, cut_ms, present.ends), clock=clock, rng=rng, limits=LogLimits())
+        # A store may truncate its timestamps, so an object stamped with a whole second may have been written after it.
+        last_ms = cut_ms - 1 if until_ms is not None and not until_ms % 1000 else cut_ms
+        snapshot = Source(Moment(source, last_ms, present.ends), clock=clock, rng=rng, limits=LogLimits())
         if until_ms is not None:
             with contextlib.suppress(CorruptError):  # the copy's check reports the damage
                 await snapshot.metadata_log.catch_up()
             checked.protections = protecting_checkpoint(snapshot, now)
-            if is_strict:
+            if waits_for_wals:
                 present = await check_past(source, snapshot, cut_ms, clock, say)
-        elif is_strict and present.unsure(now.metadata):
+        elif waits_for_wals and present.unsure(now.metadata):
             present = await check_present(source, snapshot, present, failure)
         checked.unflushed = present.unsure((snapshot if snapshot.metadata.cluster_id else now).metadata)
         try:
-            rounds.append(await copy_bucket(source, checked, cut_ms=cut_ms, ends=present.ends, step=step))
+            rounds.append(await copy_bucket(source, checked, cut_ms=last_ms, ends=present.ends, step=step))
         except IncompleteLogError as error:
             is_damaged = str(error) == last_gap and not isinstance(error, TrimmedLogError)
             if until_ms is not None or is_damaged:

@@ -22,7 +22,8 @@ from raylog.deletion.history import NOT_KEPT
 from raylog.leader.flush.write_buffer import WriteBuffer
 from raylog.leader_log.followed_log import FollowedLog
 from raylog.model.errors import InvalidError, NotFoundError
-from raylog.model.ids import LeaderId, Lsn, TopicPartition
+from raylog.model.features import APPEND_TIMES_SINCE
+from raylog.model.ids import LeaderId, Lsn, TopicId, TopicPartition
 from raylog.model.limits.leader import LeaderLimits
 from raylog.model.runtime.clock import Clock
 from raylog.partition.backfills import truncated
@@ -65,6 +66,25 @@ class Unflushed:
     def late(self) -> frozenset[LeaderId]:
         """The leaders that have flushed records from before the snapshot's time only after that time."""
         return frozenset(one for one, tail in self._tails.items() if tail.has_earlier_batches)
+
+    def require_complete(self, remedy: str, topics: Collection[TopicId] | None = None) -> None:
+        """Check that the slots that ``add`` has read show which records of ``topics``, or of all topics, precede the
+        snapshot's time. Raises InvalidError, which ends with ``remedy``, if they leave that open."""
+        if untimed := sorted(one for one, tail in self._tails.items() if tail.lacks_times):
+            raise InvalidError(
+                "The release that ran at that time did not record when it appended records, so the snapshot may lack "
+                f"unflushed records of these leaders: {', '.join(map(str, untimed))}. Choose a time after the cluster "
+                f"was upgraded. {remedy}"
+            )
+        for leader_id, tail in self._tails.items():
+            for partition in tail.disputed:
+                if topics is None or partition.topic_id in topics:
+                    name = self._source.metadata.topics[partition.topic_id].name
+                    raise InvalidError(
+                        f"The clocks of leader {leader_id} and the bucket disagree on whether the leader had taken "
+                        f"over {name}-{partition.partition} by that time, so the snapshot may lack acknowledged "
+                        f"records. Choose a time a few seconds earlier or later. {remedy}"
+                    )
 
     async def silent(self) -> frozenset[LeaderId]:
         """Return the leaders whose WALs may still hold records of the snapshot, because they have neither flushed nor
@@ -121,17 +141,21 @@ class _Tail:
         self._log = log
         self._at_ms = at_ms
         self._adoptions: dict[TopicPartition, Adopt | TakeOver] = {}
-        self._lacks_batches = False
         self._start = log.next_slot, log.epoch
         self._has_closing_slot = False
         self.slots: list[ObjectMeta] = []
         self.has_earlier_batches = False
+        self.lacks_times = False
+        """Whether the search has met batches of a release that recorded no append times."""
+        self.disputed: list[TopicPartition] = []
+        """The partitions with batches that precede the snapshot's time by the leader's clock, although the leader
+        adopted them only after that time by the store's clock."""
         self.has_ended = False
         """Whether the search for this log's unflushed records is over, so that no more slots need to be read."""
 
     @property
     def is_whole(self) -> bool:
-        return self.has_ended and not self._lacks_batches
+        return self.has_ended and not self.lacks_times and not self.disputed
 
     async def catch_up(self) -> None:
         log, prefix = self._log, leader_prefix(self._log.leader_id)
@@ -148,16 +172,22 @@ class _Tail:
 
     async def _add(self, slot: int, meta: SlotMeta) -> None:
         self._has_closing_slot |= not meta.index and is_closing(meta.events)
-        if meta.index and not meta.marks:  # written by an earlier version, or by a leader with an object WAL
-            self.has_ended = self._lacks_batches = True
+        is_untimed = self._source.metadata_version < APPEND_TIMES_SINCE
+        if meta.index and not meta.marks:
+            # In later releases, this is an object WAL under another name. It acknowledges only flushed batches.
+            self.has_ended, self.lacks_times = True, is_untimed
             return
         self._adoptions |= {event.partition: event for event in meta.events if isinstance(event, Adopt | TakeOver)}
         earlier, self.has_ended = _earlier(meta, self._at_ms // 1000)
+        if earlier and is_untimed:  # recovered after an upgrade, so their marks are placeholders
+            self.has_ended = self.lacks_times = True
+            return
         self.has_earlier_batches |= bool(earlier)
         for partition in [partition for partition in earlier if partition in self._adoptions]:
             self._adopt(slot, self._adoptions.pop(partition))
         fitting = {partition: rows for partition, rows in earlier.items() if self._continues_log(partition, rows[0])}
-        self._lacks_batches |= len(fitting) < len(earlier)
+        topics = self._source.metadata.topics
+        self.disputed += [one for one in earlier if one not in fitting and one.topic_id in topics]
         if not self.has_ended:
             index = list(chain(*fitting.values()))
             events: list[SlotEvent] = [*meta.transactions.values(), *meta.backfills.values()]
@@ -176,8 +206,8 @@ class _Tail:
         """Return whether the run ``row`` can be appended to the snapshot's copy of the partition, because it starts
         exactly at the log end offset.
 
-        A mismatch means that the store's and the leader's clocks disagree about which leader had the partition at the
-        snapshot's time.
+        A mismatch means that the topic did not exist at the snapshot's time, or that the store's and the leader's
+        clocks disagree about which leader had the partition then.
         """
         led = self._log.state.partitions.get(partition)
         return led is not None and led.core.log_end_offset == row.first_offset

@@ -59,10 +59,8 @@ from raylog.storage.stores.moment import Moment
 from raylog.storage.stores.object_store import ObjectStore, first_object
 
 _LOG_CONCURRENCY: Final = 16
-_REMEDY: Final = (
-    "Start the cluster if it is down, and try again. If its WALs are lost, add --at-once to branch only the flushed "
-    "records."
-)
+_ACCEPT: Final = "add --at-once to branch only the flushed records."
+_REMEDY: Final = f"Start the cluster if it is down, and try again. If its WALs are lost, {_ACCEPT}"
 
 Step = Callable[[str], None]
 """A progress callback, which receives a description of the current step."""
@@ -91,7 +89,6 @@ async def create_branch(
     step: Step = lambda _: None,
     kept: Collection[Work] = (),
     waits_for_wals: bool = True,
-    requires_flush: bool = True,
     at_ms: int | None = None,
     limits: Limits | None = None,
 ) -> Created:
@@ -99,8 +96,8 @@ async def create_branch(
     or with its state at ``at_ms``, a whole second in Unix milliseconds.
 
     ``kept`` lists the background work, such as links, that stays enabled in the branch. With ``waits_for_wals``, the
-    parent's leaders are asked to flush records that the branch would otherwise lack. ``requires_flush`` then makes it
-    an error if one of them may not have.
+    parent's leaders are asked to flush records that the branch would otherwise lack. If it may still lack any, that is
+    an error.
 
     Raises InvalidError for that error, if the target is not empty, or if the parent has no cluster, has not retained
     that point in time, or predates branches. Also raises CorruptError and RetryError. No branch exists after a
@@ -118,10 +115,11 @@ async def create_branch(
         unflushed = Unflushed(parent, source, begun.moment_ms, clock)
         if at_ms is not None:
             await unflushed.add(begun.unsure, step, waits=waits_for_wals)
-        if waits_for_wals and requires_flush:
-            if at_ms is None:
-                begun = replace(begun, present=await require_flushed(parent, source, begun.present, _REMEDY))
-            elif silent := await unflushed.silent():
+        if waits_for_wals and at_ms is None:
+            begun = replace(begun, present=await require_flushed(parent, source, begun.present, _REMEDY))
+        elif waits_for_wals:
+            unflushed.require_complete(f"Otherwise, {_ACCEPT}")
+            if silent := await unflushed.silent():
                 raise silent_leaders_error(silent, _REMEDY)
         keys = await begun.find_objects(references(source))
         if at_ms is not None and not await are_retained(parent, keys, at_ms, clock, await unflushed.later_slots()):

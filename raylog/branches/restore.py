@@ -48,6 +48,7 @@ from raylog.storage.slot_format import WRITER_ID_BYTES
 from raylog.storage.stores.object_store import ObjectStore
 
 _NO_EPOCH: Final = LogEpoch(0)
+_REMEDY: Final = "Otherwise, read the flushed records in a branch: 'raylog branch create --at TIME --at-once'."
 
 _Found = tuple[TopicState, list[Partition]]
 
@@ -60,7 +61,7 @@ async def find_topic(
 
     ``at_ms`` is the time to restore to, a whole second. If it is 0, the topic is restored as it was at its deletion.
     The topic's objects stay pinned for the grace period. Raises InvalidError if the earlier state was not retained or
-    the topic did not exist. Also raises CorruptError and RetryError.
+    is ambiguous, or if the topic did not exist. Also raises CorruptError and RetryError.
     """
     async with hold_snapshot(store, "", at_ms=at_ms or None, clock=clock, rng=rng, limits=limits) as begun:
         unflushed = Unflushed(store, begun.source, begun.moment_ms, clock)
@@ -69,6 +70,8 @@ async def find_topic(
             topic, found = await _topic_at_snapshot(begun, unflushed, name)
             committed = await _committed(begun, unflushed, found)
             offsets = await offsets_at_snapshot(begun.source, unflushed, topic)
+            internal = [one.topic_id for one in begun.source.metadata.topics.values() if one.internal]
+            unflushed.require_complete(_REMEDY, {topic.topic_id, *internal})
         else:
             topic, found, before_ms = await find_deleted_topic(store, name, begun.moment_ms, clock, rng, limits.log)
         keys = await begun.find_objects(referenced_objects(store, found))
@@ -98,7 +101,6 @@ async def find_topic(
         configs=topic.configs,
         replication_factor=topic.replication_factor,
         next_wal=topic.next_wal,
-        unsure=unflushed.unsure,
         silent=silent,
         offsets=None if offsets is None else tuple(_moved(one, cores[one.partition.partition]) for one in offsets),
         partitions=tuple(

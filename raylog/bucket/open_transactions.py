@@ -98,7 +98,8 @@ async def make_consistent(
         for partition, led in log.state.partitions.items():
             if (topic := topics.get(partition.topic_id)) is not None and not (topic.link and keeps_links):
                 cores.append(led.core)
-                if log.leader_id in unsure:
+                # A completed coordinator whose clock lags has offsets that are newer than any other leader's records.
+                if completed or log.leader_id in unsure:
                     ends[topic.name, partition.partition] = led.core.high_watermark
     coordinators = await _read_transactions(source, (core for core in cores if core.topic_name == TransactionsTopic))
     spared = _commits(source, coordinators, unsure - completed, keeps_links=keeps_links)

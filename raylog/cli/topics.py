@@ -6,7 +6,6 @@ from typing import Annotated, Any
 
 import typer
 
-from raylog.cli.copies.store import warn_unflushed
 from raylog.cli.options import (
     TIME_HELP,
     Json,
@@ -220,8 +219,7 @@ def restore(
     keep a longer history.
     """
     at_ms = 0 if at is None else whole_second_of(at, "--at")
-    unsure, groups = restore_topic(cluster, name, at_ms, new_name or "")
-    warn_unflushed(unsure)
+    groups = restore_topic(cluster, name, at_ms, new_name or "").groups
     beside = f" as '{new_name}'" if new_name else ""
     when = f"at {time_text(at_ms)}" if at_ms else "when it was deleted"
     if json:

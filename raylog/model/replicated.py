@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from itertools import chain
 from typing import NamedTuple
 
-from raylog.model.ids import LeaderId, TopicId, TopicPartition
+from raylog.model.ids import TopicId, TopicPartition
 from raylog.model.standby import OpenTransaction
 
 
@@ -57,8 +57,6 @@ class RestoredOffsets(NamedTuple):
 class Restored(NamedTuple):
     """The outcome of a topic restore."""
 
-    unsure: frozenset[LeaderId]
-    """The leaders that may have had unflushed records, which the restored topic would lack."""
     groups: int | None
     """The number of groups whose positions were restored, or None if the bucket has not retained them."""
 

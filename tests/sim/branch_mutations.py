@@ -92,7 +92,7 @@ def the_past_ends_within_a_slot() -> Iterator[None]:
         yield
 
 
-@mutation(anomaly=rf"{_ENDS_EARLY}|has 0 of the \d+ values", directed="unflushed")
+@mutation(anomaly=rf"{_ENDS_EARLY}|has 0 of the \d+ values|although all clocks agree", directed="unflushed")
 def the_past_has_adoptions_that_only_wals_had() -> Iterator[None]:
     """A past snapshot includes unflushed batches, but not unflushed adoptions."""
     with patch.object(unflushed, "TakeOver", unflushed.Adopt):

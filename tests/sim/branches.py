@@ -9,7 +9,7 @@ from raylog.backup.check import check_bucket
 from raylog.branches.create import Created, create_branch
 from raylog.bucket.source import Source
 from raylog.deletion.history import oldest_moment
-from raylog.model.errors import RaylogError, RetryError
+from raylog.model.errors import InvalidError, RaylogError, RetryError
 from raylog.model.ids import TopicPartition
 from raylog.storage.marker_store import history_windows
 from raylog.storage.stores.branch_store import BranchStore
@@ -21,6 +21,9 @@ if TYPE_CHECKING:
     from tests.sim.run import Run
 
 CREATOR = "creator"
+AT_ONCE = "add --at-once"
+"""The remedy in each refusal of a snapshot that may lack acknowledged records."""
+CLOCKS_DISAGREE = "and the bucket disagree on whether"
 
 
 @dataclass(slots=True)
@@ -57,6 +60,7 @@ def acknowledged_ends(run: Run) -> dict[Part, int]:
 
 
 async def try_to_create(run: Run, process: Process, branch: Branch) -> None:
+    """Create the branch. If it is refused for unflushed records, accept their loss: it must still be consistent."""
     roles = run.cluster._roles
     try:
         branch.created = await create_branch(
@@ -67,10 +71,15 @@ async def try_to_create(run: Run, process: Process, branch: Branch) -> None:
             limits=run.shape.limits,
             at_ms=branch.at_ms,
             waits_for_wals=branch.waits_for_wals,
-            requires_flush=False,  # a branch with missing records must be consistent too
         )
     except RaylogError as error:
         run.trace.event("no-branch", f"{process.name} {error}")
+        if branch.waits_for_wals and isinstance(error, InvalidError) and AT_ONCE in str(error):
+            if run.shape.clocks_agree and CLOCKS_DISAGREE in str(error):
+                run.world.odd(f"a branch is refused, although all clocks agree: {error}")
+            branch.waits_for_wals = False
+            await try_to_create(run, process, branch)
+            return
         oldest_ms = oldest_moment(await history_windows(run.cluster.bucket.objects), run.clock.wall_ms())
         may_be_gone = branch.at_ms is not None and (oldest_ms is None or branch.at_ms < oldest_ms)
         if not isinstance(error, RetryError) and not may_be_gone:

@@ -188,6 +188,17 @@ def test_only_a_branch_that_is_gone_is_released_and_it_can_be_attached_again(ser
     assert records(serve(), "orders") == [INHERITED]
 
 
+def test_attaching_fails_if_the_parent_has_deleted_records_of_the_branch(parent, raylog, tmp_path):
+    parent.stop()
+    (tmp_path / "branch").rename(tmp_path / "away")
+    raylog("branch delete branch --of bucket --yes")
+    (tmp_path / "away").rename(tmp_path / "branch")
+    for path in [tmp_path / "bucket" / key for key in link_in(tmp_path / "branch").keys]:
+        path.unlink()
+    assert "the branch is incomplete" in raylog("branch attach branch bucket", code=1)
+    assert branches(raylog) == ["branch"]
+
+
 def test_a_branch_follows_a_parent_that_has_moved_but_not_a_backup_of_it(parent, serve, raylog, tmp_path):
     parent.stop()
     raylog("store copy --from bucket --to backup --at-once")

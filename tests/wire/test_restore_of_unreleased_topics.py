@@ -52,7 +52,7 @@ def wait_until_released(cluster):
 
 
 def restored(cluster):
-    assert not cluster.run(cluster._running.controller.restore_topic(TOPIC, 0)).unsure
+    cluster.run(cluster._running.controller.restore_topic(TOPIC, 0))
     return read_all(cluster.bootstrap, TOPIC, [0])[0]
 
 

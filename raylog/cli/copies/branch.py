@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from raylog.cli.copies.standby import promote_if_standby
-from raylog.cli.copies.store import warn_unflushed
+from raylog.cli.copies.store import check_store, warn_unflushed
 from raylog.cli.options import TIME_HELP, Json, Yes, confirm, seconds_of, whole_second_of
 from raylog.cli.output import note, print_json, print_table, progress, time_text
 from raylog.doctor.findings import age, count
@@ -85,7 +85,7 @@ def create(
         f"Created branch {target} of {parent} as of {time_text(created.moment_ms)}: {count(created.topics, 'topic')}. "
         f"It shares {count(created.objects, 'object')} with its parent."
     )
-    if at_once or at_ms is not None:
+    if at_once:
         warn_unflushed(created.unsure)
     note(f"  try  raylog serve --store {shlex.quote(target)}")
 
@@ -192,14 +192,15 @@ def attach(
 
     Use this after either bucket has moved, or after a mistaken 'raylog branch delete --of'. If you have copied a
     branch's bucket, attach the copy too, so that it survives the deletion of the original branch. STORE must be the
-    parent itself: other clusters and backups of the parent are rejected.
+    parent itself: other clusters and backups of the parent are rejected. Exits with status 1 if the parent has
+    already deleted objects that the branch needs.
     """
     deleted = asyncio.run(_attach(target, parent))
     note(f"{target} is a branch of {parent}, which retains the objects that the branch needs.")
-    if deleted:
-        note(
-            f"The parent has deleted {count(deleted, 'inherited object')} meanwhile. To see whether the branch needs "
-            f"any, run: raylog store check --store {shlex.quote(target)}"
+    if deleted and asyncio.run(check_store(target, verify=False, lists_objects=False)).losses:
+        raise InvalidError(
+            f"The parent has deleted {count(deleted, 'inherited object')} meanwhile, and the branch is incomplete. To "
+            f"see what it lacks, run: raylog store check --store {shlex.quote(target)}"
         )
 
 

@@ -46,7 +46,7 @@ def check(
     The check is read-only and needs no running cluster. Objects written during the check are ignored. Exits with status
     1 if an object is missing or corrupt.
     """
-    report = asyncio.run(_check(url, verify=verify, lists_objects=json))
+    report = asyncio.run(check_store(url, verify=verify, lists_objects=json))
     if json:
         print_json(report.to_json())
     else:
@@ -56,7 +56,7 @@ def check(
         raise typer.Exit(1)
 
 
-async def _check(url: str, *, verify: bool, lists_objects: bool) -> Report:
+async def check_store(url: str, *, verify: bool, lists_objects: bool) -> Report:
     from raylog.backup.check import check_bucket, require_cluster
     from raylog.storage.identity import read_copy_record
     from raylog.storage.stores.store_url import opened
@@ -129,7 +129,7 @@ def copy(
         f"Copied {count(outcome.objects, 'object')} ({outcome.size_bytes:,} bytes), {outcome.present:,} already "
         f"present; the copy is a snapshot as of {time_text(outcome.cut_ms)}."
     )
-    if at_once or until_ms is not None:
+    if at_once:
         warn_unflushed(outcome.unsure)
     _print_verdict(outcome.report)
     if outcome.is_rejected:
@@ -142,7 +142,7 @@ def copy(
 
 
 def warn_unflushed(leaders: Collection[int]) -> None:
-    """Warn that a backup, branch or restored topic may lack the latest records.
+    """Warn that a backup or branch that was made with ``--at-once`` may lack the latest records.
 
     ``leaders`` holds the ids of leaders that did not flush their WAL for the snapshot. If there are none, print
     nothing.

@@ -13,7 +13,7 @@ from tests.sim.combined.environment import Environment, Violation
 from tests.sim.combined.estate import Estate
 from tests.sim.combined.features import Feature
 from tests.sim.combined.lineage import Fork, Transaction
-from tests.sim.combined.past import fork_since
+from tests.sim.combined.past import accepting_loss, fork_since
 from tests.sim.combined.places import Place
 from tests.sim.combined.site import Site
 
@@ -60,7 +60,11 @@ async def create(estate: Estate, source: Site) -> Site:
         if env.chance(0.15):
             await source.stop(in_order=False)
         began_s = env.now_s
-        copied = await copy(env, source.bucket, site.bucket, waits_for_wals=env.chance(0.5))
+        copied = await accepting_loss(
+            source,
+            lambda waits: copy(env, source.bucket, site.bucket, waits_for_wals=waits),
+            waits_for_wals=env.chance(0.5),
+        )
         if copied.report.problems:
             raise Violation(f"the backup of {source} is incomplete: {copied.report.problems[0]}")
     fork = fork_since(source, began_s, copied.unsure)
@@ -92,7 +96,7 @@ async def _abandon_update(env: Environment, source: Site, backup: Place, previou
 
 async def copy(env: Environment, source: Place, target: Place, *, waits_for_wals: bool = False) -> CheckedCopy:
     """Run ``raylog store copy --verify``. The manual requires the machine's clock to agree with the store's."""
-    options = {"until_ms": None, "verify": True, "requires_flush": False, "step": no_progress}
+    options = {"until_ms": None, "verify": True, "step": no_progress}
     # Waiting for idle leaders can outlast this simulation's short grace period, so a repeated command has --at-once.
     waits = iter((waits_for_wals,))
     return await env.command(

@@ -4,7 +4,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from random import Random
 
-from raylog.branches.create import create_branch
+from raylog.branches.create import Created, create_branch
 from raylog.branches.detach import detach_branch
 from raylog.branches.manage import delete_branch, release_branch
 from raylog.bucket.open_transactions import committing
@@ -16,7 +16,7 @@ from raylog.storage.stores.branch_store import BranchStore
 from tests.sim.combined.environment import Environment, Violation
 from tests.sim.combined.estate import Estate
 from tests.sim.combined.features import Feature
-from tests.sim.combined.past import choose_moment, fork_at, fork_since, is_kept
+from tests.sim.combined.past import accepting_loss, choose_moment, fork_at, fork_since, is_kept
 from tests.sim.combined.places import Place
 from tests.sim.combined.site import Bond, Moment, Site
 
@@ -43,17 +43,21 @@ async def create(estate: Estate, parent: Site, bucket: Place, moment: Moment | N
     await parent.mirror_topics()
     if env.chance(0.15):
         await parent.stop(in_order=False)
-    # Waiting for idle leaders can outlast this simulation's short grace period, so a repeated command has --at-once.
-    waits = iter((env.chance(0.8),))
-    options = {"at_ms": moment and moment.at_ms, "limits": env.limits, "requires_flush": False}
-    began_s = env.now_s
-    try:
-        created = await env.command(
+    options = {"at_ms": moment and moment.at_ms, "limits": env.limits}
+
+    async def command(waits_for_wals: bool) -> Created:
+        # Waiting for idle leaders can outlast this simulation's short grace period, so a repetition has --at-once.
+        waits = iter((waits_for_wals,))
+        return await env.command(
             lambda *stores: create_branch(*stores, **env.tools, **options, waits_for_wals=next(waits, False)),
             parent.bucket,
             bucket,
             recover=lambda: _discard(env, parent, bucket),
         )
+
+    began_s = env.now_s
+    try:
+        created = await accepting_loss(parent, command, waits_for_wals=env.chance(0.8))
     except InvalidError as error:
         if moment is None or is_kept(parent, moment):
             raise Violation(f"a promised branch of {parent} is refused: {error}") from error

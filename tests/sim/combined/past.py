@@ -1,8 +1,11 @@
-"""Points in time for ``--at``, and their documented guarantees."""
+"""The points in time of snapshots, and their documented guarantees."""
 
 import asyncio
-from collections.abc import Collection
+from collections.abc import Awaitable, Callable, Collection
 
+from raylog.model.errors import InvalidError
+from tests.sim.branches import AT_ONCE, CLOCKS_DISAGREE
+from tests.sim.combined.environment import Violation
 from tests.sim.combined.estate import Estate
 from tests.sim.combined.faults import stall_a_commit
 from tests.sim.combined.features import HISTORY_S, Feature
@@ -33,6 +36,27 @@ async def choose_moment(estate: Estate, site: Site) -> Moment:
 def is_kept(site: Site, moment: Moment) -> bool:
     """Return whether the bucket's history is still guaranteed to include this point in time."""
     return site.history_since_s + 2.0 < moment.time_s and site.env.now_s < moment.time_s + HISTORY_S - 2.0
+
+
+def is_ambiguous(site: Site, error: InvalidError) -> bool:
+    """Return whether ``error`` rightly refuses a point in time at which a partition was moving."""
+    return CLOCKS_DISAGREE in str(error) and not site.env.features.clocks_agree
+
+
+async def accepting_loss[T](site: Site, command: Callable[[bool], Awaitable[T]], *, waits_for_wals: bool) -> T:
+    """Run a command that copies ``site``, and repeat it with ``--at-once`` if it refuses to lose unflushed records.
+    Raises Violation if the refusal has no cause."""
+    env, began_s = site.env, site.env.now_s
+    try:
+        return await command(waits_for_wals)
+    except InvalidError as error:
+        if not waits_for_wals or AT_ONCE not in str(error):
+            raise
+        may_not_flush = not site.is_calm_since(began_s) or Feature.STORE_CLOCK in env.features
+        if not (is_ambiguous(site, error) if CLOCKS_DISAGREE in str(error) else may_not_flush):
+            raise Violation(f"a copy of {site} is refused without a cause: {error}") from error
+        env.trace.event("unflushed", error)
+    return await command(False)
 
 
 def fork_at(site: Site, moment: Moment, unsure: Collection[int]) -> Fork:

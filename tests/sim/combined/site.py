@@ -185,6 +185,9 @@ class Site:
     def calm_ends(self) -> None:
         self._calm[-1][1] = min(self._calm[-1][1], self.env.now_s)
 
+    def is_calm_since(self, time_s: float) -> bool:
+        return self.deployment is not None and max(self._calm[-1][0], self.faults_until_s) <= time_s
+
     def flushed_before_s(self, time_s: float) -> float:
         """At ``time_s``, the bucket had every record that was acknowledged before the returned time."""
         if self.shape.wal_classes == ("object",):

@@ -17,11 +17,11 @@ from tests.sim.combined.estate import Estate
 from tests.sim.combined.faults import stall_a_move, strand_a_partition
 from tests.sim.combined.features import HISTORY_S, Feature
 from tests.sim.combined.lineage import Fork, Topic
-from tests.sim.combined.past import choose_moment, fork_at, is_kept
+from tests.sim.combined.past import choose_moment, fork_at, is_ambiguous, is_kept
 from tests.sim.combined.site import RECOVERY_S_MAX, Bond, Site
 
 _VALUE = re.compile(rb"<c\d+:\d+>")
-_UNREPORTED = Restored(unsure=frozenset({0}), groups=None)
+_UNREPORTED = Restored(groups=None)
 _MOVING = "was moving to another leader"
 """The error text for a point in time at which a partition had no leader."""
 
@@ -84,7 +84,7 @@ async def restore_past(estate: Estate, site: Site) -> None:
     topic = env.rng.choice(list(moment.topics.values()))
     name = f"{topic.name}.{env.clock.wall_ms() % 1_000_000}"
     if (restored := await _restore(site, topic.name, moment.at_ms, name, lambda: is_kept(site, moment))) is not None:
-        fork = replace(fork_at(site, moment, restored.unsure), has_offsets=_has_offsets(restored))
+        fork = replace(fork_at(site, moment, unsure=()), has_offsets=_has_offsets(restored))
         await _adopt(site, topic.forked(fork, name))
 
 
@@ -116,7 +116,7 @@ async def _restore(
         if "already exists" in str(error):  # an interrupted command has restored it
             async with env.within(RECOVERY_S_MAX, f"{new_name}, which is said to exist, does not appear in {site}"):
                 await site.deployment.wait_until(lambda state: new_name in state.topic_ids)
-        elif is_promised() and _MOVING not in str(error):
+        elif is_promised() and _MOVING not in str(error) and not is_ambiguous(site, error):
             raise Violation(f"a promised restore of {name} in {site} is refused: {error}") from error
         env.trace.event("not-restored", error)
     except RetryError as error:
