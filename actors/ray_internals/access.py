@@ -1,6 +1,15 @@
-"""Checks whether Ray's GCS responds and accepts this process's credentials, before a command connects to it."""
+"""Reads this process's credentials, and checks that Ray's GCS responds and accepts them, before a command connects."""
 
 from raylog.actors.ray_internals.names import WITHOUT_PROXY, private
+
+
+def token_in_use() -> bytes:
+    """Return the token that Ray has loaded in this process, if it uses one. Its file may have changed since."""
+    if not private("ray._private.authentication.authentication_utils:is_token_auth_enabled")():
+        return b""
+    loader = private("ray._raylet:AuthenticationTokenLoader").instance()
+    token: str = private("ray._raylet:AuthenticationTokenLoader.get_raw_token")(loader)
+    return token.encode()
 
 
 def rejects_credentials(gcs_address: str, timeout_s: float) -> bool:

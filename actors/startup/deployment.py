@@ -144,15 +144,16 @@ def start_controller(config: ClusterConfig, users: Sequence[CredentialAlteration
     """
     from raylog.actors.ray_settings import role_options
     from raylog.actors.shared_bucket import record_sole_machine
+    from raylog.actors.startup.stored_secrets import new_secrets
     from raylog.controller.metadata.deployments import new_deployment_id
-    from raylog.protocol.handshake import ClusterSecret
 
     forget_errors(Path(config.run_dir))
     options = {} if is_alone else role_options(config.store, READY_TIMEOUT_S)
     deployment_id = new_deployment_id(SystemClock().wall_ms(), system_random())
     record_release()
     record_sole_machine(config.store)
-    return _create_controller(config, deployment_id, None if is_alone else ClusterSecret.new(), options, users)
+    secret, sent_users = (None, tuple(users)) if is_alone else new_secrets(users)
+    return _create_controller(config, deployment_id, secret, options, sent_users)
 
 
 def constructor_check(controller: Any) -> Check:
@@ -186,7 +187,7 @@ def _create_controller(
     deployment_id: str,
     secret: "ClusterSecret | None",
     options: dict[str, Any],
-    users: Sequence[CredentialAlteration] = (),
+    users: object = (),
 ) -> Any:
     from raylog.actors.controller_actor import ControllerActor
     from raylog.actors.launcher import leader_placement, start_actor
@@ -197,7 +198,7 @@ def _create_controller(
     # detects the loss.
     placement = {} if secret is None else leader_placement({}, HEAD_RESOURCE, None)
     return start_actor(
-        ControllerActor, CONTROLLER_NAME, config, deployment_id, secret, tuple(users), placement=placement | options
+        ControllerActor, CONTROLLER_NAME, config, deployment_id, secret, users, placement=placement | options
     )
 
 
