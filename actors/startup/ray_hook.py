@@ -7,8 +7,11 @@ connect from a node's shell. The first rule that applies decides:
 2. ``RAYLOG_RAY_TLS=1``: the program gets a certificate from Ray's token. This is for containers and workstations.
 3. A Ray node with TLS and the program's token runs on this machine: the program uses that node's certificate.
 
+With TLS, it also patches the modules of Ray's dashboard that would send the token to another node over HTTP
+(ray_internals/dashboard_http.py).
+
 The wheel has a second copy of this file, which ray_hook.pth imports whenever Python starts. It must therefore load
-quickly, and imports nothing of Raylog's until rule 2 needs it.
+quickly, and imports nothing of Raylog's until rule 2 or the dashboard needs it.
 
 PYTEST_DONT_REWRITE stops pytest from warning that this file was imported before Raylog's plugin.
 """
@@ -24,6 +27,7 @@ if TYPE_CHECKING:
 
 USE_TLS = "RAY_USE_TLS"
 _TLS_VARIABLES = (USE_TLS, "RAY_TLS_CA_CERT", "RAY_TLS_SERVER_CERT", "RAY_TLS_SERVER_KEY")
+_DASHBOARD_MODULES = ("ray.dashboard.head", "ray.dashboard.modules.job.job_head", "ray.dashboard.state_aggregator")
 
 
 def uses_tls(environ: Mapping[str, str]) -> bool:
@@ -88,11 +92,20 @@ class _RayLoader(SourceFileLoader):
         super().exec_module(module)
 
 
+class _DashboardLoader(SourceFileLoader):
+    def exec_module(self, module: ModuleType) -> None:
+        super().exec_module(module)
+        if uses_tls(os.environ):
+            from raylog.actors.ray_internals import keep_token_on_node
+
+            keep_token_on_node(self.name)
+
+
 class _RayFinder:
     def find_spec(self, name: str, path: Sequence[str] | None, target: ModuleType | None = None) -> ModuleSpec | None:
-        spec = PathFinder.find_spec(name, path, target) if name == "ray" else None
+        spec = PathFinder.find_spec(name, path, target) if name == "ray" or name in _DASHBOARD_MODULES else None
         if spec is not None and type(spec.loader) is SourceFileLoader:
-            spec.loader = _RayLoader(name, spec.loader.path)
+            spec.loader = (_RayLoader if name == "ray" else _DashboardLoader)(name, spec.loader.path)
         return spec
 
 

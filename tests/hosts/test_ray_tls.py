@@ -69,6 +69,7 @@ def test_a_capture_finds_secrets_only_if_rays_tls_is_disabled(hosts, variables):
         server_key = _create_user()
         _restart_leaders()
         printed = host.run(_WORKER, f"python -c {shlex.quote(_PRINT_SECRET)}")
+        _use_dashboard()
         report = json.loads(host.run(_HEAD, "raylog doctor --json --seconds=0.1 2>/dev/null", check=False))
     material = {
         "token": token,
@@ -91,6 +92,15 @@ def _create_user() -> bytes:
     AdminClient({"bootstrap.servers": f"{network.ADDRESSES[_WORKER]}:9094", **login}).list_topics(timeout=60)
     salted = salted_password("SCRAM-SHA-512", "password", salt, 4096)
     return scram_credential("SCRAM-SHA-512", salted, salt, 4096).server_key.encode()
+
+
+def _use_dashboard() -> None:
+    """Run the commands for which Ray itself would send the token between the nodes over HTTP."""
+    host.run(_HEAD, "ray list runtime-envs")
+    on_worker = shlex.quote(json.dumps({f"node:{network.ADDRESSES[_WORKER]}": 0.001}))
+    host.run(_HEAD, f"ray job submit --submission-id=sum --entrypoint-resources={on_worker} -- expr 40000 + 2002")
+    assert "42002" in host.run(_HEAD, "ray job logs sum").split()
+    host.run(_WORKER, "ray list nodes", check=False)  # with TLS, only the head finds the dashboard
 
 
 def _restart_leaders() -> None:
