@@ -27,7 +27,7 @@ envSecrets: []
 # Ray's Global Control Service keeps its state in Redis, so that brokers keep running while the head pod is replaced.
 # To survive the loss of any zone, Redis must fail over between zones with its data.
 redis:
-  # HOST:PORT, or rediss://HOST:PORT for TLS. Ray's state includes the cluster's secret.
+  # HOST:PORT, or rediss://HOST:PORT for TLS, without which the password of Redis is sent in plain text.
   address: ""
   # A Secret with the key `password`, without a trailing newline.
   secretName: raylog-redis
