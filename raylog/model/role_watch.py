@@ -38,7 +38,7 @@ _FIRST_CONTACT_PART: Final = 0.3
 _PROBED_CHECKS: Final = 2
 """A role is probed this many checks before its timeout, so that a probe never delays a restart."""
 _PATIENCE_GROWTH: Final = 3
-_PATIENCE_S_MAX: Final = 1800.0
+PATIENCE_S_MAX: Final = 1800.0
 """No probe excuses a longer silence."""
 _START_S_MAX: Final = 120.0
 """A process that takes longer than this to start is considered hung. Ray abandons a worker after a minute and starts
@@ -46,7 +46,7 @@ another, and an earlier restart would kill both just as they become ready. Its c
 _PROMPT_RESTARTS: Final = 3
 _BACKOFF_MAX: Final = 32
 """After the prompt restarts, each one doubles the timeout, up to this factor."""
-_CALM_TIMEOUTS: Final = 2 * _BACKOFF_MAX
+CALM_TIMEOUTS: Final = 2 * _BACKOFF_MAX
 """The backoff ends when a role has needed no restart for this many timeouts."""
 
 
@@ -78,7 +78,7 @@ class Watched:
     def mark_starting(self, now_s: float) -> None:
         self.starting_since_s, self.needs_heartbeat, self.process = now_s, True, None
         self.starts += 1
-        self.patience_s = max(self.patience_s, min(self.patience_s * _PATIENCE_GROWTH, _PATIENCE_S_MAX))
+        self.patience_s = max(self.patience_s, min(self.patience_s * _PATIENCE_GROWTH, PATIENCE_S_MAX))
 
     def left_s(self, now_s: float) -> float:
         return max(self.heard_at_s, self.excused_at_s) + self.patience_s - now_s
@@ -234,7 +234,7 @@ class RoleWatch[K: Hashable](ABC):
             self._probes.pop(key).result()
         for key, role in self._roles.items():
             is_late = role.starting_since_s is None and role.left_s(now_s) <= ahead_s
-            if is_late and key in wanted and key not in self._probes and now_s - role.silent_since_s < _PATIENCE_S_MAX:
+            if is_late and key in wanted and key not in self._probes and now_s - role.silent_since_s < PATIENCE_S_MAX:
                 self._probes[key] = asyncio.create_task(self._probe(key, role))
 
     async def _probe(self, key: K, role: Watched) -> None:
@@ -298,4 +298,4 @@ class RoleWatch[K: Hashable](ABC):
 
     def _recent_restarts(self, key: K, now_s: float) -> int:
         number, last_s = self._restarts.get(key, (0, -inf))
-        return number if now_s - last_s < _CALM_TIMEOUTS * self._silence_s_max else 0
+        return number if now_s - last_s < CALM_TIMEOUTS * self._silence_s_max else 0
