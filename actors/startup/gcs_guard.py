@@ -6,14 +6,17 @@ it learns of that, so an isolated head would shut the cluster down on its return
 The guard applies only to clusters whose nodes span three or more zones. It *suspends* the GCS while no node outside the
 head's zone responds, if their silence has lasted for ``SILENCE_S`` and the bucket suggests that they are alive:
 
-- A standby controller renews this deployment's takeover marker, or
-- the bucket is unreachable too.
+- A standby controller renews this deployment's takeover marker.
+- Most workers renew their beacons, and there has been no takeover. They keep their leaders, which a running GCS would
+  move to the head's zone, out of their clients' reach. After a takeover, beacons do not count: the head's new
+  controller and leaders need the GCS to resume what the standby has left.
+- The bucket is unreachable too.
 
 It *resumes* the GCS in any of these cases:
 
 - All nodes have responded for ``SETTLE_S``.
 - One node has responded for ``RECOVERY_S``. Zones may return one after the other, but the rest may also be dead.
-- No node responds, and the bucket shows no takeover: the marker is absent or stale. The head is the only survivor.
+- No node responds, and the bucket shows neither of those signs of life. The head then recovers as the only survivor.
 
 Ray's count of failed checks continues after a resume, and only a successful check resets it. Silence therefore adds up
 until the nodes have responded to a running GCS for ``RECOVERY_S``. Until then, each further suspension also lengthens
@@ -37,6 +40,8 @@ RECOVERY_S: Final = 90.0
 class NoMarker(Enum):
     ABSENT = auto()
     """The bucket has no marker of this deployment."""
+    BEACONS = auto()
+    """It has none either, but most workers have fresh beacons (``raylog.storage.beacons``)."""
     UNREADABLE = auto()
 
 
@@ -62,6 +67,7 @@ class GcsGuard:
         self._responding_since_s: dict[str, float] = {}
         self._marker: TakeoverMarker | None = None
         """The last marker that was read."""
+        self._has_seen_marker = False
         self._unchanged_since_s: float | None = None
         self._unreadable_since_s: float | None = None
 
@@ -75,7 +81,7 @@ class GcsGuard:
             if are_all_back or now_s - min(since_s) >= RECOVERY_S:
                 self._resume(now_s)
         elif now_s - max(min(since_s), self._resumed_s) >= RECOVERY_S:
-            self._silent_s, self._suspensions = 0.0, 0
+            self._silent_s, self._suspensions, self._has_seen_marker = 0.0, 0, False
             self._marker = self._unreadable_since_s = None
 
     def on_silence(self, reading: Reading, now_s: float) -> None:
@@ -99,6 +105,10 @@ class GcsGuard:
             return True if now_s - self._unreadable_since_s >= STALE_S else None
         previous, self._unreadable_since_s = self._marker, None
         self._marker = reading if isinstance(reading, TakeoverMarker) else None
+        self._has_seen_marker |= self._marker is not None
+        if reading is NoMarker.BEACONS and not self._has_seen_marker:
+            self._unchanged_since_s = now_s
+            return True
         if self._marker != previous or self._unchanged_since_s is None:
             self._unchanged_since_s = now_s
         if previous and self._marker and self._marker != previous:

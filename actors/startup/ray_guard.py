@@ -22,7 +22,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import AsyncExitStack, ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from typing import Final, NoReturn
 
@@ -32,7 +32,7 @@ from raylog.actors.ray_internals import GcsReader, restart_stranded_actors
 from raylog.actors.release import require_own_state
 from raylog.actors.settings import NAMESPACE, RELEASE_KEY, SETTINGS_KEY
 from raylog.actors.startup.gcs_guard import GcsGuard, NoMarker, Reading, guarded_nodes
-from raylog.actors.this_node import zone_of
+from raylog.actors.this_node import NODE_LABEL, zone_of
 from raylog.model.config import ClusterConfig, HostPort
 from raylog.model.errors import InvalidError, RaylogError
 from raylog.model.runtime import system
@@ -40,8 +40,10 @@ from raylog.model.runtime.clock import Clock, SystemClock, block, system_random
 from raylog.model.runtime.patience import PatientTimeout
 from raylog.model.runtime.tasks import gather
 from raylog.protocol.transport.knock import is_responsive
+from raylog.storage.beacons import count_fresh_beacons
+from raylog.storage.stores.object_store import ObjectStore
 from raylog.storage.stores.store_url import local_folder, open_store
-from raylog.storage.takeover_marker import TakeoverMarker, read_marker
+from raylog.storage.takeover_marker import read_marker
 
 _PAUSE_S: Final = 1.0
 _REFRESH_S: Final = 5.0
@@ -64,6 +66,10 @@ class GuardedCluster:
     config: ClusterConfig
     raylets: Mapping[str, HostPort]
     """The guarded nodes, by Ray node id."""
+    names: frozenset[str]
+    """The guarded nodes' names, under which they write their beacons."""
+    worker_count: int
+    """Includes the workers in the head's zone."""
 
 
 def read_cluster(gcs: GcsReader) -> GuardedCluster | None:
@@ -80,12 +86,17 @@ def read_cluster(gcs: GcsReader) -> GuardedCluster | None:
     deployment_id, config = pickle.loads(stored)
     head = max(heads, key=lambda node: node.start_time_ms)  # a restarted GCS still lists its predecessor's node
     guarded = guarded_nodes({node.node_id.hex(): zone_of(node.labels, config) for node in nodes}, head.node_id.hex())
-    raylets = {
-        node.node_id.hex(): HostPort(host=node.node_manager_address, port=node.node_manager_port)
-        for node in nodes
-        if node.node_id.hex() in guarded
-    }
-    return GuardedCluster(deployment_id=deployment_id, config=config, raylets=raylets) if raylets else None
+    if not (others := [node for node in nodes if node.node_id.hex() in guarded]):
+        return None
+    return GuardedCluster(
+        deployment_id=deployment_id,
+        config=config,
+        raylets={
+            node.node_id.hex(): HostPort(host=node.node_manager_address, port=node.node_manager_port) for node in others
+        },
+        names=frozenset(node.labels.get(NODE_LABEL) or node.node_name or node.node_manager_address for node in others),
+        worker_count=len(nodes) - len(heads),
+    )
 
 
 @contextmanager
@@ -108,37 +119,48 @@ def _find_gcs(port: int) -> psutil.Process | None:
     return None
 
 
-class MarkerReader:
-    """Reads the takeover marker in a thread, because a folder on a lost file server blocks every call."""
+class BucketReader:
+    """Reads the marker and the beacons in a thread, because a folder on a lost file server blocks every call."""
 
     def __init__(self, clock: Clock, timeout_s: float = _BUCKET_S_MAX) -> None:
         self._clock, self._timeout_s = clock, timeout_s
-        self._attempt: asyncio.Future[TakeoverMarker | None] | None = None
+        self._attempt: asyncio.Future[Reading] | None = None
         self._problem: type[Exception] | None = None
 
-    async def read(self, store_url: str, deployment_id: str) -> Reading:
+    async def read(self, cluster: GuardedCluster) -> Reading:
         if self._attempt is None or self._attempt.done():
-            self._attempt = asyncio.get_running_loop().run_in_executor(None, asyncio.run, self._fetch(store_url))
+            self._attempt = asyncio.get_running_loop().run_in_executor(None, asyncio.run, self._fetch(cluster))
         try:
             async with PatientTimeout(2 * self._timeout_s):
-                marker = await asyncio.shield(self._attempt)
+                reading = await asyncio.shield(self._attempt)
         except (RaylogError, OSError) as error:
             if type(error) is not self._problem:
                 _log.warning("No other zone responds, and the bucket cannot be read: %s", str(error) or "timed out")
             self._problem = type(error)
             return NoMarker.UNREADABLE
         self._problem = None
-        return marker if marker and marker.deployment_id == deployment_id else NoMarker.ABSENT
+        return reading
 
-    async def _fetch(self, store_url: str) -> TakeoverMarker | None:
+    async def _fetch(self, cluster: GuardedCluster) -> Reading:
         """Use a new connection, because an earlier one may still be recovering from the cut."""
-        if folder := local_folder(store_url):
+        if folder := local_folder(cluster.config.store):
             folder.stat()  # opening the store would create a folder whose file system is not mounted
-        async with (
-            PatientTimeout(self._timeout_s),
-            await open_store(store_url, clock=self._clock, rng=system_random()) as store,
-        ):
-            return await read_marker(store.own)
+        async with AsyncExitStack() as stack:
+            async with PatientTimeout(self._timeout_s):
+                store = await open_store(cluster.config.store, clock=self._clock, rng=system_random())
+                await stack.enter_async_context(store)
+                marker = await read_marker(store.own)
+            if marker and marker.deployment_id == cluster.deployment_id:
+                return marker
+            return NoMarker.BEACONS if await self._have_most_beacons(store.own, cluster) else NoMarker.ABSENT
+
+    async def _have_most_beacons(self, store: ObjectStore, cluster: GuardedCluster) -> bool:
+        """A failure must not make the bucket seem unreachable, which would suspend the only survivor."""
+        try:
+            async with PatientTimeout(self._timeout_s / 2):
+                return 2 * await count_fresh_beacons(store, cluster.names, system_random()) > cluster.worker_count
+        except RaylogError, OSError:
+            return False
 
 
 class _Watch:
@@ -151,7 +173,7 @@ class _Watch:
         self._cluster: GuardedCluster | None = None
         self._refresh_at_s = clock.monotonic()
         self._responder = self._refusal = ""
-        self._marker_reader = MarkerReader(clock)
+        self._bucket = BucketReader(clock)
         self._suspended: psutil.Process | None = None
 
     async def run(self) -> NoReturn:
@@ -181,7 +203,7 @@ class _Watch:
         if responding := await self._probe(cluster.raylets):
             self._guard.on_responses(responding, cluster.raylets.keys(), self._clock.monotonic())
         else:
-            reading = await self._marker_reader.read(cluster.config.store, cluster.deployment_id)
+            reading = await self._bucket.read(cluster)
             self._guard.on_silence(reading, self._clock.monotonic())
 
     async def _probe(self, raylets: Mapping[str, HostPort]) -> set[str]:

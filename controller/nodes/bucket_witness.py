@@ -13,7 +13,7 @@ from typing import Final
 from raylog.controller.context import Context
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.limits.controller import stretch
-from raylog.storage.beacons import OVERDUE_S, has_fresh_beacon
+from raylog.storage.beacons import OVERDUE_S, count_fresh_beacons
 
 _WRITE_S: Final = 2.0
 """The time allowed for writing a beacon."""
@@ -77,7 +77,7 @@ class BucketWitness:
         context = self._context
         try:
             async with asyncio.timeout(_CHECK_S_MAX):
-                has_beacon = await has_fresh_beacon(context.store, nodes, context.rng)
+                has_beacon = await count_fresh_beacons(context.store, nodes, context.rng) > 0
                 await context.metadata.check_not_fenced()
         except RetryError, InvalidError, TimeoutError:
             return None

@@ -64,9 +64,9 @@ class Beacon:
         return True
 
 
-async def has_fresh_beacon(store: ObjectStore, nodes: Collection[str], rng: Random) -> bool:
-    """Return whether any of these nodes has recently written its beacon. Raises RetryError."""
+async def count_fresh_beacons(store: ObjectStore, nodes: Collection[str], rng: Random) -> int:
+    """Return how many of these nodes have recently written their beacons. Raises RetryError."""
     now_ms = await store_now_ms(store, own_clock_probe_key(rng.getrandbits(64)))
     keys = set(map(beacon_key, nodes))
     ages_ms = [now_ms - found.modified_ms async for found in store.list(BEACONS_PREFIX) if found.key in keys]
-    return any(age_ms < 1000 * STALE_S for age_ms in ages_ms)
+    return sum(age_ms < 1000 * STALE_S for age_ms in ages_ms)

@@ -22,6 +22,7 @@ class Bucket(Enum):
     EMPTY = auto()
     STALE = auto()
     RENEWED = auto()
+    BEACONS = auto()
     UNREACHABLE = auto()
 
 
@@ -62,6 +63,8 @@ class Head:
             self.unanswered_s = 0
 
     def _read(self, bucket: Bucket) -> Reading:
+        if bucket is Bucket.BEACONS:
+            return NoMarker.BEACONS
         if bucket in (Bucket.EMPTY, Bucket.UNREACHABLE):
             return NoMarker.ABSENT if bucket is Bucket.EMPTY else NoMarker.UNREADABLE
         self.renewals += bucket is Bucket.RENEWED
@@ -100,7 +103,7 @@ def test_the_nodes_of_other_zones_are_guarded_if_there_are_three_zones(zones, gu
     assert guarded_nodes(zones, "head") == set(guarded)
 
 
-@pytest.mark.parametrize("bucket", [Bucket.RENEWED, Bucket.UNREACHABLE])
+@pytest.mark.parametrize("bucket", [Bucket.RENEWED, Bucket.BEACONS, Bucket.UNREACHABLE])
 def test_a_cut_suspends_the_gcs_until_all_nodes_have_settled(bucket):
     head = Head()
     assert head.spend(SILENCE_S - 1, NONE, bucket) == {False}
@@ -125,6 +128,24 @@ def test_the_standby_gets_time_to_renew_its_marker_after_an_outage_of_the_bucket
     head = cut_off()
     head.spend(60, NONE, Bucket.UNREACHABLE)
     assert head.spend(STALE_S, NONE, bucket) | head.spend(60, NONE, Bucket.RENEWED) == {True}
+
+
+def test_the_gcs_resumes_when_the_beacons_stop_but_not_when_one_read_misses_them():
+    head = Head()
+    head.spend(SILENCE_S, NONE, Bucket.BEACONS)
+    for _ in range(3):
+        assert head.spend(STALE_S - 1, NONE, Bucket.EMPTY) | head.spend(1, NONE, Bucket.BEACONS) == {True}
+    head.spend(STALE_S, NONE, Bucket.EMPTY)
+    assert not head.guard.is_suspended
+
+
+def test_beacons_do_not_count_after_a_takeover_until_the_cluster_has_recovered():
+    head = cut_off()
+    head.spend(STALE_S + 1, NONE, Bucket.BEACONS)
+    assert head.spend(60, NONE, Bucket.BEACONS) == {False}
+    head.spend(RECOVERY_S + 1, ALL, Bucket.EMPTY)
+    head.spend(SILENCE_S, NONE, Bucket.BEACONS)
+    assert head.guard.is_suspended
 
 
 def test_a_late_takeover_suspends_the_gcs_immediately():
@@ -153,7 +174,9 @@ def test_a_cut_after_a_full_recovery_is_treated_like_the_first():
 def test_a_flapping_network_never_uses_up_rays_checks(seed):
     rng, head = Random(seed), Head()
     cut_s, healed_s = rng.choice([3, 15, 100]), rng.choice([3, 15, 50])
-    buckets = rng.choice([[Bucket.RENEWED], [Bucket.UNREACHABLE], [Bucket.RENEWED, Bucket.UNREACHABLE]])
+    buckets = rng.choice(
+        [[Bucket.RENEWED], [Bucket.BEACONS], [Bucket.UNREACHABLE], [Bucket.RENEWED, Bucket.UNREACHABLE]]
+    )
     for _ in range(100):
         head.spend(rng.uniform(1, 2 * cut_s), NONE, rng.choice(buckets), rng.uniform(3, ROUND_S_MAX))
         assert head.unanswered_s < 150

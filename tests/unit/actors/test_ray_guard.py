@@ -7,6 +7,7 @@ import socket
 import subprocess
 import sys
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import psutil
 import pytest
@@ -14,11 +15,13 @@ import pytest
 from raylog.actors import ray_internals
 from raylog.actors.launcher import stored_settings
 from raylog.actors.settings import NAMESPACE, RELEASE_KEY, SETTINGS_KEY
+from raylog.actors.startup import ray_guard
 from raylog.actors.startup.gcs_guard import NoMarker
-from raylog.actors.startup.ray_guard import MarkerReader, read_cluster, suspended
+from raylog.actors.startup.ray_guard import BucketReader, read_cluster, suspended
 from raylog.model.config import ClusterConfig
+from raylog.model.errors import InvalidError
 from raylog.model.runtime.clock import SystemClock
-from raylog.storage.keys import TAKEOVER_KEY
+from raylog.storage.keys import TAKEOVER_KEY, beacon_key
 from raylog.storage.takeover_marker import TakeoverMarker
 from raylog.version import RELEASE
 from tests.harness.load import until
@@ -46,14 +49,25 @@ def node(name, zone, *, is_head=False, start_ms=0):
         labels={"raylog.io/zone": zone},
         is_head_node=is_head,
         start_time_ms=start_ms,
+        node_name=name,
         node_manager_address=name,
         node_manager_port=1,
     )
 
 
-def guarded_hosts(nodes, settings=SETTINGS):
+def cluster_of(nodes, settings):
     keys = {SETTINGS_KEY: settings, RELEASE_KEY: RELEASE.encode()}
-    cluster = read_cluster(SimpleNamespace(live_nodes=lambda: nodes, kv_get=lambda key, _: keys[key]))
+    return read_cluster(SimpleNamespace(live_nodes=lambda: nodes, kv_get=lambda key, _: keys[key]))
+
+
+def cluster_on(bucket, deployment_id="ours", workers=("b", "c")):
+    """Each worker's zone is the first letter of its name."""
+    nodes = [node("head", "a", is_head=True), *(node(name, name[0]) for name in workers)]
+    return cluster_of(nodes, pickle.dumps((deployment_id, ClusterConfig(store=str(bucket)))))
+
+
+def guarded_hosts(nodes, settings=SETTINGS):
+    cluster = cluster_of(nodes, settings)
     return cluster and {raylet.host for raylet in cluster.raylets.values()}
 
 
@@ -83,32 +97,55 @@ def test_the_zone_of_the_newest_head_counts():
 
 
 async def test_only_a_marker_of_this_deployment_counts(tmp_path):
-    reader, file = MarkerReader(SystemClock()), tmp_path / TAKEOVER_KEY
-    assert await reader.read(str(tmp_path), "ours") is NoMarker.ABSENT
+    reader, file = BucketReader(SystemClock()), tmp_path / TAKEOVER_KEY
+    assert await reader.read(cluster_on(tmp_path)) is NoMarker.ABSENT
     file.parent.mkdir()
     file.write_bytes(MARKER.encode())
-    assert await reader.read(str(tmp_path), "ours") == MARKER
-    assert await reader.read(str(tmp_path), "another") is NoMarker.ABSENT
+    assert await reader.read(cluster_on(tmp_path)) == MARKER
+    assert await reader.read(cluster_on(tmp_path, "another")) is NoMarker.ABSENT
+
+
+@pytest.mark.parametrize(
+    ("workers", "fresh", "reading"),
+    [
+        ("b c", "b c", NoMarker.BEACONS),
+        ("a b c", "b c", NoMarker.BEACONS),
+        ("b c", "b", NoMarker.ABSENT),
+        ("a b c", "a b gone", NoMarker.ABSENT),
+        ("a1 a2 b c", "b c", NoMarker.ABSENT),
+    ],
+)
+async def test_only_fresh_beacons_of_most_workers_count(tmp_path, workers, fresh, reading):
+    for name in {*workers.split(), *fresh.split()}:
+        (file := tmp_path / beacon_key(name)).parent.mkdir(parents=True, exist_ok=True)
+        file.touch()
+        os.utime(file, (2**32, 2**32) if name in fresh.split() else (0, 0))
+    assert await BucketReader(SystemClock()).read(cluster_on(tmp_path, workers=workers.split())) is reading
+
+
+async def test_a_bucket_that_refuses_to_show_the_beacons_is_not_unreadable(tmp_path, monkeypatch):
+    monkeypatch.setattr(ray_guard, "count_fresh_beacons", AsyncMock(side_effect=InvalidError("Access denied.")))
+    assert await BucketReader(SystemClock()).read(cluster_on(tmp_path)) is NoMarker.ABSENT
 
 
 async def test_a_folder_that_is_not_mounted_is_unreadable_and_is_not_created(tmp_path):
-    assert await MarkerReader(SystemClock()).read(str(tmp_path / "bucket"), "ours") is NoMarker.UNREADABLE
+    assert await BucketReader(SystemClock()).read(cluster_on(tmp_path / "bucket")) is NoMarker.UNREADABLE
     assert not (tmp_path / "bucket").exists()
 
 
 @pytest.mark.long
 async def test_a_folder_that_hangs_is_unreadable(tmp_path):
-    reader, file = MarkerReader(SystemClock(), timeout_s=0.2), tmp_path / TAKEOVER_KEY
+    reader, file = BucketReader(SystemClock(), timeout_s=0.2), tmp_path / TAKEOVER_KEY
     file.parent.mkdir()
     os.mkfifo(file)  # opening it blocks until it has a writer
     try:
         for _ in range(2):
-            assert await reader.read(str(tmp_path), "ours") is NoMarker.UNREADABLE
+            assert await reader.read(cluster_on(tmp_path)) is NoMarker.UNREADABLE
     finally:
         writer = os.open(file, os.O_RDWR)
         file.unlink()
         os.close(writer)
-    while (reading := await reader.read(str(tmp_path), "ours")) is NoMarker.UNREADABLE:
+    while (reading := await reader.read(cluster_on(tmp_path))) is NoMarker.UNREADABLE:
         pass
     assert reading is NoMarker.ABSENT
 
