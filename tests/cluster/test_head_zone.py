@@ -2,9 +2,12 @@
 
 import os
 import signal
+import subprocess
+import sys
 from contextlib import chdir, closing
 from pathlib import Path
 
+import psutil
 import pytest
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
 
@@ -194,3 +197,22 @@ def test_the_standby_disturbs_no_leader_and_can_be_removed(cluster: RayCluster, 
         assert wait_for_standby(c.bootstrap, state="ready")["node"] != "b"
         _lose_head(cluster, a, c)
         _fill(c, "moved-standby", "file").check(read_all(c.bootstrap, "moved-standby"))
+
+
+def test_without_a_standby_the_gcs_is_suspended_while_the_other_zones_write_beacons(
+    cluster: RayCluster, tmp_path: Path
+) -> None:
+    """Pausing the head's processes and the other raylets makes each side silent for the other, as a cut does."""
+    a, b, c = (cluster.add_node(zone, is_head=zone == "a", zone=zone) for zone in "abc")
+    _start(cluster, tmp_path, "run", f"[broker]\n'{_SETTING}' = 'false'")
+    until(lambda: len(broker_ports(a.bootstrap)) == 3, "all brokers are advertised", LOOKS)
+    (gcs,) = cluster.processes("gcs/gcs_server")
+    command = (sys.executable, "-m", "raylog.actors.startup.ray_guard", cluster.address)
+    with subprocess.Popen(command, env=cluster.environment) as guard:
+        try:
+            with paused([*a.family(), b.raylet, c.raylet]):
+                until(lambda: gcs.status() == psutil.STATUS_STOPPED, "the GCS is suspended", LOOKS)
+                with paused(c.family()):
+                    until(lambda: gcs.status() != psutil.STATUS_STOPPED, "one beacon does not suffice", LOOKS)
+        finally:
+            guard.kill()
