@@ -96,7 +96,7 @@ class _DashboardLoader(SourceFileLoader):
     def exec_module(self, module: ModuleType) -> None:
         super().exec_module(module)
         if uses_tls(os.environ):
-            from raylog.actors.ray_internals import keep_token_on_node
+            from raylog.actors.ray_internals.dashboard_http import keep_token_on_node
 
             keep_token_on_node(self.name)
 
