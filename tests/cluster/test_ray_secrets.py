@@ -67,8 +67,10 @@ def test_the_dashboard_sends_no_http_request_to_another_node(ray_folder, cluster
     own = (f"--port={cluster.gcs_port}", f"--dashboard-port={free_port()}", f"--ray-client-server-port={free_port()}")
     start("--head", *own, "--node-ip-address=127.0.0.1", "--num-cpus=0")
     start(f"--address={cluster.address}", f"--node-ip-address={_WORKER}", "--num-cpus=1")
+    for cpus in (0, 0.5):  # Ray lists only the environments in use, so keep one on each node
+        ray(cluster, "job", "submit", f"--entrypoint-num-cpus={cpus}", "--no-wait", "--", "tail", "-f", "/dev/null")
     ray(cluster, "job", "submit", "--submission-id=here", "--no-wait", "--", "true")
-    there = ("--submission-id=there", "--entrypoint-num-cpus=1")
+    there = ("--submission-id=there", "--entrypoint-num-cpus=0.5")
     followed = ray(cluster, "job", "submit", *there, "--", sys.executable, "-c", _JOB)
     for log in (followed, ray(cluster, "job", "logs", "there")):
         assert log.stdout.count(f"first\n{'é' * 50_000} last\n") == 1
@@ -77,7 +79,7 @@ def test_the_dashboard_sends_no_http_request_to_another_node(ray_folder, cluster
     assert set(re.findall(r"GET /api/job_agent/jobs/(\w+)/logs", requests)) == {"here"}
     listed = ray(cluster, "list", "runtime-envs", "--format=json")
     assert len({each["node_id"] for each in json.loads(listed.stdout)}) == 1
-    assert "only the head's runtime environments" in listed.stderr
+    assert "only the head's runtime environments" in ray(cluster, "list", "runtime-envs").stderr
 
 
 def test_redis_holds_neither_the_roles_secret_nor_the_first_users_credentials(ray_folder, tmp_path, monkeypatch):
