@@ -1,8 +1,11 @@
 """Sources that follow topics after their promotion: each record has one offset in both clusters, whatever dies."""
 
+from unittest.mock import patch
+
 import pytest
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 
+from raylog.leader.links.failback.record_sync import SyncedPartition
 from tests.harness.load import assert_eventually, until
 from tests.harness.steady_producer import SteadyProducer
 from tests.harness.transactions import transactional, wait_for_markers
@@ -131,3 +134,60 @@ def test_a_group_could_go_on_in_the_source(source, target, new_source_topic, lin
     commit(target, topic, 7)
     until(lambda: committed_offset(source, topic) == 7, "the source knows where the group is")
     expect_same(source, target, topic)
+
+
+def _write(cluster, topic, count, ending=""):
+    """Write one batch, in a transaction if ``ending`` names the producer's method that ends it."""
+    settings = {"linger.ms": 5000}
+    producer = (
+        transactional(cluster.bootstrap, **settings)
+        if ending
+        else Producer({"bootstrap.servers": cluster.bootstrap, **settings})
+    )
+    producer.list_topics(topic, timeout=20)
+    if ending:
+        producer.begin_transaction()
+    for _ in range(count):
+        producer.produce(topic, cluster.bootstrap, partition=0)
+    assert not producer.flush(20)
+    if ending:
+        getattr(producer, ending)(30)
+        wait_for_markers(cluster.bootstrap)
+
+
+@pytest.mark.parametrize(
+    ("direct", "own"),
+    [
+        ((2,), (5,)),
+        ((3, "commit_transaction"), (3, "commit_transaction")),
+        ((3, "abort_transaction"), (3, "commit_transaction")),
+        ((3, "commit_transaction"), (3, "abort_transaction")),
+    ],
+    ids=["inside a batch", "both commit", "the source aborts", "the target aborts"],
+)
+def test_replication_does_not_resume_after_a_direct_write(source, target, new_source_topic, link, direct, own):
+    topic = new_source_topic()
+    keep_source(target, link(topic), topic)
+    _write(target, topic, 2)
+    expect_same(source, target, topic)
+    verdicts = []
+
+    async def check_only_on_request(synced):
+        """Stand in for replication, so that the target's write cannot reveal the direct one by its offset."""
+        if verdicts == ["wanted"] and synced.hosted.topic_name == topic:
+            synced._is_source_end_known = False
+            await replicate(synced)
+            verdicts.append(synced.fault)
+
+    replicate = SyncedPartition.replicate
+    with (
+        patch.object(SyncedPartition, "replicate", check_only_on_request),
+        patch.object(SyncedPartition, "is_due", lambda *_: True),
+    ):
+        _write(source, topic, *direct)
+        _write(target, topic, *own)
+        before = committed(source, topic)
+        verdicts.append("wanted")
+        until(lambda: len(verdicts) > 1, "the leader has compared the logs")
+    assert "a client has written directly" in verdicts[1]
+    assert committed(source, topic) == before

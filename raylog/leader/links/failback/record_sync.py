@@ -23,6 +23,8 @@ from raylog.leader.links.failback.steps import (
     Hidden,
     Visible,
     acceptable,
+    has_holes,
+    is_hidden,
     is_same_but_cut,
     is_same_end,
     joined,
@@ -43,7 +45,7 @@ from raylog.model.runtime.buffers import Buffer
 from raylog.model.runtime.clock import Clock
 from raylog.model.runtime.logs import fields, role_logger
 from raylog.partition.copied import batch_before
-from raylog.protocol.batches.batch import headers, read_header
+from raylog.protocol.batches.batch import BatchHeader, headers, read_header
 from raylog.source.cluster import SourceCluster
 from raylog.source.records import Fetches, Place, Wanted, ends_of, write
 from raylog.source.transactions import SourceTransactions
@@ -244,7 +246,7 @@ class SyncedPartition:
         """
         end_offset = await self._query_end_offset()
         core = self.hosted.core
-        if end_offset > core.high_watermark or not await self._last_batch_matches(end_offset):
+        if end_offset > core.high_watermark or not await self._tail_matches(end_offset):
             raise _diverged(end_offset)
         self.source_end_offset = end_offset
         self._is_source_end_known = True
@@ -258,32 +260,43 @@ class SyncedPartition:
             )
         return ends[self._place]
 
-    async def _last_batch_matches(self, end_offset: int) -> bool:
-        """Check for divergence: return whether the source cluster's last batch matches the local batch at the same
-        offset.
+    async def _tail_matches(self, end_offset: int) -> bool:
+        """Check for divergence: return whether the source's log, which ends at ``end_offset``, has the same last batch
+        of visible records as the local log up to there, and only markers after it.
 
-        ``end_offset`` is the source's log end offset. Also returns True if either cluster has deleted that batch, since
-        there is nothing to compare.
+        Replication never continues after a mismatch, so that batch vouches for all earlier ones. A marker does not,
+        because a direct transaction ends with one too. The result is also True if either cluster has deleted the batch.
         """
-        core, last_offset = self.hosted.core, end_offset - 1
-        if last_offset < core.log_start_offset:
-            return True
-        read = await self._reader.read(self.hosted, last_offset, end_offset, 1)
-        own = next((header for header in headers(read) if header.last_offset >= last_offset), None)
+        core, offset = self.hosted.core, end_offset - 1
+        shared_end = min(offset, self.source.link.common_end(*self._place) or 0)
+        while offset >= max(core.log_start_offset, shared_end):
+            read = await self._reader.read(self.hosted, offset, core.high_watermark, 1)
+            own = next((header for header in headers(read) if header.last_offset >= offset), None)
+            theirs, their_start = await self._source_batch_at(offset)
+            if own is None or own.base_offset > offset or theirs is None:
+                return True
+            if offset < end_offset - 1 and has_holes(theirs):
+                return True  # the source has compacted it
+            if is_same_but_cut(own, theirs, core.log_start_offset, their_start):
+                return True
+            aborted, _ = await self._reader.aborted(self.hosted, own.base_offset, end_offset)  # a batch is in one page
+            if not is_same_end(own, theirs, aborted):
+                own = read_header(await self._acceptable(read[own.position : own.end]))
+                if not is_same_end(own, theirs, aborted):
+                    return False
+            if not is_hidden(own, aborted):
+                return True
+            offset = own.base_offset - 1
+        return True
+
+    async def _source_batch_at(self, offset: int) -> tuple[BatchHeader | None, int]:
+        """Return the source's batch with this offset, unless it has been deleted, and the source's log start offset."""
         fetches = Fetches(self.source, await self.source.leader_of(*self._place))
-        fetches.want(Wanted(self._place, last_offset, -1, 1))
+        fetches.want(Wanted(self._place, offset, -1, 1))
         response = await fetches.next(max_bytes=1, wait_s=0.0)
         if not response or response[0].error_code not in (ErrorCode.none, ErrorCode.offset_out_of_range):
             raise RetryError("Cannot fetch the partition's last records from the source cluster.")
-        theirs = batch_before(response[0].records, end_offset)
-        if own is None or theirs is None:
-            return True  # one cluster has deleted the batch
-        if is_same_but_cut(own, theirs, core.log_start_offset, response[0].log_start_offset):
-            return True
-        aborted, _ = await self._reader.aborted(self.hosted, own.base_offset, end_offset)  # one batch is in one page
-        if is_same_end(own, theirs, aborted):
-            return True
-        return is_same_end(read_header(await self._acceptable(read[own.position : own.end])), theirs, aborted)
+        return batch_before(response[0].records, offset + 1), response[0].log_start_offset
 
     async def _acceptable(self, read: Buffer) -> bytes:
         may_expand = any(header.codec for header in headers(read))

@@ -113,7 +113,7 @@ def steps(
     for header in headers(records):
         if header.last_offset < end_offset:
             continue
-        if not _is_hidden(header, aborted):
+        if not is_hidden(header, aborted):
             for batch in _batches(records, header, end_offset):
                 if batch.offset > next_offset:
                     yield Hidden(next_offset, batch.offset)
@@ -165,10 +165,10 @@ def is_same_end(own: BatchHeader, theirs: BatchHeader, aborted: Collection[Abort
     ``theirs`` is the source's batch, and ``own`` is the local batch at the same offset. They need not be identical,
     because replication merges small batches and replaces aborted records with markers.
     """
-    if _has_holes(own):
+    if has_holes(own):
         return True  # log compaction has since changed the local batch
     if own.control or theirs.control:
-        return theirs.control and _is_hidden(own, aborted)
+        return theirs.control and is_hidden(own, aborted)
     if theirs.base_offset < own.base_offset:  # several local batches were merged
         is_from_here = (theirs.producer_id, theirs.producer_epoch) == _producer_of(theirs.base_offset)
         return (
@@ -193,11 +193,11 @@ def _extent(header: BatchHeader) -> tuple[int, int, int]:
     return header.base_offset, header.last_offset, header.max_timestamp_ms
 
 
-def _has_holes(header: BatchHeader) -> bool:
+def has_holes(header: BatchHeader) -> bool:
     return header.record_count <= header.last_offset_delta or bool(header.attributes & DELETE_HORIZON)
 
 
-def _is_hidden(header: BatchHeader, aborted: Collection[AbortedTransaction]) -> bool:
+def is_hidden(header: BatchHeader, aborted: Collection[AbortedTransaction]) -> bool:
     if header.control or not header.record_count:
         return True
     return header.transactional and any(
@@ -207,7 +207,7 @@ def _is_hidden(header: BatchHeader, aborted: Collection[AbortedTransaction]) -> 
 
 
 def _batches(records: Buffer, header: BatchHeader, from_offset: int) -> Iterator[Visible]:
-    if header.base_offset < from_offset or _has_holes(header):
+    if header.base_offset < from_offset or has_holes(header):
         yield from _runs([each for each in decode_records(records, header) if each.offset >= from_offset])
     elif header.producer_id < 0 or header.transactional:
         yield _from_offset(records, header, header.base_offset)
