@@ -82,7 +82,7 @@ class NodeUploads:
     ) -> None:
         """``index`` is this gateway's number among the gateways of its node."""
         self._index = index
-        self._writer = writer
+        self.writer = writer
         self._peers = peers
         self._policy = policy
         self._limits = limits
@@ -147,7 +147,7 @@ class NodeUploads:
 
     def stop(self) -> None:
         self.leave()
-        self._writer.stop()
+        self.writer.stop()
 
     def _may_share(self) -> bool:
         now_s = self._clock.monotonic()
@@ -227,7 +227,7 @@ class NodeUploads:
         return list(locations)
 
     async def _write_here(self, batches: Sequence[RoutedBatch]) -> list[Location]:
-        locations = await self._writer.write(batches)
+        locations = await self.writer.write(batches)
         self._metrics.uploads.inc()
         return locations
 

@@ -22,6 +22,9 @@ URGENT: Final = 4
 """A blocked producer is waiting for this batch or an earlier one, and this is the upload's last batch for this
 leader."""
 
+UNUSABLE_REFERENCE: Final = "The referenced upload is too old, or this WAL class does not accept references."
+"""The message with which a leader rejects a reference."""
+
 _MAGIC: Final = b"RLUR"
 _HEAD: Final = struct.Struct(">4sQQBH")
 _NO_AGE: Final = 0xFFFF

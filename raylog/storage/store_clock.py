@@ -133,6 +133,10 @@ class StoreClock:
             self._has_reading.clear()
             await self._has_reading.wait()
 
+    def forget(self) -> None:
+        """Discard the estimate, so that its next use reads the store's clock again."""
+        self._reading, self._fresh_until_s = None, -math.inf
+
     def stop(self) -> None:
         """Stop reading the store's clock. Any temporary object is left to the garbage collector. Idempotent."""
         self._is_stopped = True

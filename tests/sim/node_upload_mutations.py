@@ -22,8 +22,8 @@ def siblings_get_locations_after_the_put() -> Iterator[None]:
     right = NodeUploads._write_parts
 
     async def write_parts(self: NodeUploads, joined: Any, own: Any) -> Any:
-        writer, uploads = self._writer, {}
-        await writer._store_clock.wait()
+        writer, uploads = self.writer, {}
+        await writer.store_clock.wait()
         await asyncio.sleep(0.01)
         self._refuse_further_parts(joined)
         for part in joined.parts.values():

@@ -41,8 +41,8 @@ def references_follow_their_upload() -> Iterator[None]:
             await self._clock.sleep(1.0)
 
     async def write(self: UploadWriter, batches: Any) -> Any:
-        await self._store_clock.wait()
-        number = upload_number(self._store_clock.earliest_ms(), self._rng)
+        await self.store_clock.wait()
+        number = upload_number(self.store_clock.earliest_ms(), self._rng)
         content, locations = encode_sorted(number, bytes(WRITER_ID_BYTES), batches)
         puts.append(start_background(put(self, number, content)))
         return locations

@@ -206,3 +206,16 @@ def test_batches_that_cross_are_counted_with_their_cause(cluster, configs, cause
     create(cluster, configs)
     fill(cluster)
     assert causes(cluster) == {cause} and not uploaded_rows(cluster)
+
+
+def test_uploads_continue_after_the_buckets_clock_has_jumped(cluster):
+    create(cluster, {})
+    fill(cluster)
+    before = uploaded_rows(cluster)
+    for gateway in cluster._running.gateways:
+        clock = gateway._upload_writer.store_clock
+        if clock._reading is not None:
+            clock._reading = clock._reading._replace(store_ms=clock._reading.store_ms - 86_400_000)
+    fill(cluster)
+    assert len(consumed(cluster, 0)) == 2 * ROUNDS * 2 * len(PARTITIONS)
+    assert uploaded_rows(cluster) > before > 0

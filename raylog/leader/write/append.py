@@ -29,7 +29,7 @@ from raylog.protocol.batches.record_scan import RecordSummary
 from raylog.storage.append_times import tick
 from raylog.storage.backfill_entry import decisions_entry
 from raylog.storage.backfill_format import BackfillStep
-from raylog.storage.reference import URGENT, Reference
+from raylog.storage.reference import UNUSABLE_REFERENCE, URGENT, Reference
 from raylog.storage.slot_events import TakeOver
 from raylog.storage.store_clock import StoreClock
 from raylog.storage.upload import uploaded_at_ms
@@ -87,9 +87,7 @@ class BucketSpace:
                 self._logger.warning("the bucket's disk has free space again", extra=free)
 
 
-_NOT_BY_REFERENCE: Final = Rejected(
-    ErrorCode.not_leader_or_follower, "The referenced upload is too old, or this WAL class does not accept references."
-)
+_NOT_BY_REFERENCE: Final = Rejected(ErrorCode.not_leader_or_follower, UNUSABLE_REFERENCE)
 
 _REFERENCE_BYTES: Final = 512
 """The size charged to the WAL for a reference to an uploaded batch, until its slot is durable."""

@@ -114,3 +114,13 @@ async def test_a_stopped_clock_does_not_probe(store):
     clock.poll()
     await everybody_runs()
     assert store.probes == 0
+
+
+async def test_a_forgotten_estimate_follows_a_jump_of_the_stores_clock(store):
+    clock = clock_of(store)
+    await clock.wait()
+    store.time.now_s += DAY_S
+    clock.forget()
+    assert not clock.is_fresh
+    await clock.wait()
+    assert clock.earliest_ms() == store.time.wall_ms()
