@@ -12,7 +12,8 @@ from typing import Final
 from raylog.client.connection import addresses_in
 from raylog.client.key_stores import store_properties
 from raylog.model.errors import InvalidError
-from raylog.model.text.properties import parse_properties, read_properties_text
+from raylog.model.text.properties import parse_properties
+from raylog.model.text.text_files import read_text
 from raylog.protocol.client.properties import ALIASES, CLIENT_ID, CLIENT_SECRET, EXTENSIONS, MECHANISM, SCOPE, TOKEN_URL
 
 _JAAS: Final = "sasl.jaas.config"
@@ -72,7 +73,7 @@ class PropertiesFile:
 def read_properties_file(path: Path) -> PropertiesFile:
     """Read a client properties file, and the truststore and keystore that it names. Raises InvalidError."""
     what = f"The properties file {path}"
-    text = read_properties_text(path, what)
+    text = read_text(path, what)
     try:
         return _translated(_settings_in(text))
     except InvalidError as error:

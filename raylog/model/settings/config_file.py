@@ -10,7 +10,7 @@ from typing import Any, Final
 from raylog.model.config import ClusterConfig, flattened
 from raylog.model.errors import InvalidError
 from raylog.model.settings.server_properties import AUTHORIZER, RACK, is_broker_setting, similar_setting, translate
-from raylog.model.text.properties import parse_properties, read_properties_text
+from raylog.model.text.properties import parse_properties
 from raylog.model.text.text_files import read_text
 from raylog.model.wal_kinds import WAL_KINDS
 
@@ -97,7 +97,7 @@ def _read_kafkas(path: Path, what: str) -> dict[str, Any]:
     Raises InvalidError for a line that does not look like a setting. Such a line may be the rest of a password or a
     key, so the message does not quote it.
     """
-    text = read_properties_text(path, what)
+    text = read_text(path, what)
     try:
         settings = {name: value.strip() for name, value in parse_properties(text).items()}
     except InvalidError as error:

@@ -24,22 +24,31 @@ def test_a_mark_and_any_systems_line_ends_make_no_difference(data: bytes) -> Non
     assert text_of(data, "The file") == TEXT
 
 
-@pytest.mark.parametrize(
-    ("encoding", "named"),
-    [
-        ("utf-16", "UTF-16"),
-        ("utf-16-le", "UTF-16"),
-        ("utf-16-be", "UTF-16"),
-        ("utf-32", "UTF-32"),
-        ("latin-1", r"Latin-1 or Windows-1252 \(see line 1\)"),
-        ("cp1252", "Windows-1252"),
-    ],
-)
-def test_another_encoding_is_named_with_the_remedy(tmp_path: Path, encoding: str, named: str) -> None:
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-16-be", "utf-32", "latin-1", "cp1252"])
+def test_the_encoding_makes_no_difference(tmp_path: Path, encoding: str) -> None:
     path = tmp_path / "raylog.toml"
     path.write_bytes(TEXT.encode(encoding))
-    with pytest.raises(InvalidError, match=f"^The file is saved in .*{named}.*: save it as UTF-8\\.$"):
-        read_text(path, "The file")
+    assert read_text(path, "The file") == TEXT
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "password=+AGE-",
+        "password=~{<:~}",
+        "# coding: cp1252\nname=é",
+        "%PDF-é",
+        "time,bytes\n" * 30_000 + "東京",
+    ],
+    ids=["like UTF-7", "like HZ", "a wrong declaration", "like a binary file", "a late character"],
+)
+def test_valid_utf8_is_read_as_utf8(text: str) -> None:
+    assert text_of(text.encode(), "The file") == text
+
+
+def test_a_binary_file_is_refused() -> None:
+    with pytest.raises(InvalidError, match=r"^The file is not text in a known encoding: save it as UTF-8\.$"):
+        text_of(bytes(range(256)), "The file")
 
 
 def test_a_file_that_is_not_there_is_named(tmp_path: Path) -> None:
