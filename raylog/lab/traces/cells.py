@@ -1,4 +1,4 @@
-"""Collects a file's cells as arrays of numbers, so that its text is never in memory as a whole."""
+"""Collects a file's cells as arrays of numbers, one batch of rows at a time."""
 
 from functools import reduce
 from itertools import groupby
@@ -10,8 +10,8 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from raylog.lab.traces.keys import TextColumn
-from raylog.lab.traces.layout import ONLY_TOPIC, Layout, SeriesKey
-from raylog.lab.traces.numbers import NumberParser, missing_as_null
+from raylog.lab.traces.layout import ONLY_TOPIC, SUMMARY, Layout, SeriesKey
+from raylog.lab.traces.numbers import MISSING, NumberParser, missing_as_null
 from raylog.lab.traces.trace import SERIES_MAX, TIMES_MAX, TraceError, check_size
 
 _JOINER: Final = "\x1f"
@@ -54,6 +54,7 @@ class Cells:
         self._texts = {number: _Distinct(SERIES_MAX, "texts") for number in layout.texts}
         self._text_ids: dict[int, list[NDArray[np.int32]]] = {number: [] for number in layout.texts}
         self.numbers = NumberParser(decimal)
+        self.summary_rows = 0
 
     def add(self, columns: list[pa.Array]) -> None:
         layout = self._layout
@@ -117,14 +118,20 @@ class Cells:
         return self._series.ids_of(pc.binary_join_element_wise(topics, partitions, _JOINER), rows)
 
     def _data_rows(self, columns: list[pa.Array]) -> pa.Array | None:
-        """Select the rows that are neither blank nor a repeated header. Returns None if that is all of them."""
+        """Select the rows that are not blank, a repeated header or a summary. Returns None if that is all of them."""
 
         def has_data(number: int) -> pa.Array:
-            return pc.invert(pc.is_in(_text(columns[number]), pa.array(["", self._headings[number]])))
+            return pc.invert(pc.is_in(_text(columns[number]), pa.array([*MISSING, self._headings[number]])))
 
-        if pc.all(has_time := has_data(self._layout.time[0])).as_py():
+        def is_label(column: pa.Array) -> pa.Array:
+            return pc.match_substring_regex(_text(column), SUMMARY)
+
+        has_time, is_summary = has_data(self._layout.time[0]), is_label(columns[self._layout.time[0]])
+        if pc.all(pc.and_not(has_time, is_summary)).as_py():
             return None
-        return reduce(pc.or_, map(has_data, self._layout.rates), has_time)
+        is_summary = pc.if_else(has_time, is_summary, reduce(pc.or_, map(is_label, columns)))
+        self.summary_rows += is_summary.true_count
+        return pc.and_not(reduce(pc.or_, map(has_data, self._layout.rates), has_time), is_summary)
 
 
 def _text(column: pa.Array) -> pa.Array:

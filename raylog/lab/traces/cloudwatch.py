@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 
 from raylog.lab.traces.notes import Notes
 from raylog.lab.traces.trace import TraceError, quoted
-from raylog.lab.traces.units import Unit, unit_in
+from raylog.lab.traces.units import Unit, unit_in, with_period
 
 _FULL_LABEL: Final = re.compile(
     r"(?P<source>.*) (?P<metric>\S+) (?P<statistic>Average|Sum|Minimum|Maximum|SampleCount|IQM|[a-z]{1,2}[\d.]+) "
@@ -53,7 +53,7 @@ class Column(NamedTuple):
                 f"the {self.statistic} of {quoted(self.metric)} is not a rate: download its "
                 f"{'Average' if self.is_rate else 'Sum'}, or set trace.unit to one such as B/s or B/min."
             )
-        return named
+        return with_period(named, self.metric)
 
 
 def columns_of(labels: list[str], full_labels: list[str], chosen: str | None, notes: Notes) -> list[Column]:
@@ -81,11 +81,10 @@ def columns_of(labels: list[str], full_labels: list[str], chosen: str | None, no
     columns = [one for one in columns if one.topic] or columns
     read = dict.fromkeys(f"{one.statistic} over {one.period_s} s" for one in columns)
     notes.add(f"CloudWatch's {metrics[0]} was read from its {' and '.join(read)}.")
-    if others := sorted({one.statistic for one in columns} - {"Average", "Sum"}):
-        notes.add(
-            f"The statistic {quoted(*others)} was read as the mean rate: download the Average, or confirm the "
-            "statistic with trace.column.",
-            is_warning=chosen is None,
+    if chosen is None and (others := sorted({one.statistic for one in columns} - {"Average", "Sum"})):
+        raise TraceError(
+            f"the statistic {quoted(*others)} is not the mean rate: download the Average, or simulate this statistic "
+            f"with --set trace.column={others[0]}."
         )
     return columns
 

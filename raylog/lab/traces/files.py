@@ -1,12 +1,11 @@
 """Opens CSV and Parquet files as batches of cells, after checking their size."""
 
-import codecs
 import csv
 import io
 import re
 from collections.abc import Iterator
 from contextlib import suppress
-from itertools import islice, pairwise
+from itertools import islice
 from pathlib import Path
 from typing import Final, NamedTuple, Protocol
 
@@ -17,6 +16,9 @@ import pyarrow.parquet as pq
 
 from raylog.lab.traces.times import is_time_heading, looks_like_time
 from raylog.lab.traces.trace import BYTES_MAX, COLUMNS_MAX, VALUES_MAX, TraceError, check_size
+from raylog.lab.traces.units import unit_in, unit_of
+from raylog.model.errors import InvalidError
+from raylog.model.text.text_files import text_of
 
 _BLOCK_BYTES: Final = 4 << 20
 """Also the longest line."""
@@ -39,13 +41,13 @@ class Table(Protocol):
     """Whether the format suggests that 1.234 is a fraction."""
 
     def batches(self) -> Iterator[list[pa.Array]]:
-        """Yield the columns of successive rows, as numbers or trimmed text."""
+        """Yield the columns of successive rows, as numbers or trimmed text. A table can be read only once."""
 
     def position(self, row: int) -> str: ...
 
 
 def open_table(path: Path) -> Table:
-    """Open a file according to its content. Raises TraceError, OSError, UnicodeError or ArrowException."""
+    """Open a file according to its content. Raises TraceError, OSError or ArrowException."""
     check_size(path.stat().st_size, BYTES_MAX, "bytes")
     if not path.is_file():
         raise TraceError("it is not a regular file: name a CSV or Parquet file.")
@@ -54,21 +56,21 @@ def open_table(path: Path) -> Table:
     for marks, problem in _OTHER_FORMATS.items():
         if beginning.startswith(marks):
             raise TraceError(problem)
-    table = _Parquet(path) if beginning.startswith(b"PAR1") else _Csv(path, _encoding_of(beginning))
+    table = _Parquet(path) if beginning.startswith(b"PAR1") else _Csv(_text_in(path))
     check_size(table.rows, VALUES_MAX, "rows")
     check_size(len(table.headings), COLUMNS_MAX, "columns")
     check_size(table.rows * len(table.headings), 10 * VALUES_MAX, "cells")
     return table
 
 
-def _encoding_of(beginning: bytes) -> str:
-    if beginning.startswith((codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE)):
-        return "utf-32"
-    if beginning.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        return "utf-16"
-    if beginning.count(0) * 4 > len(beginning):
-        return "utf-16-le" if beginning[0] else "utf-16-be"
-    return "utf-8-sig"
+def _text_in(path: Path) -> str:
+    with path.open("rb") as file:
+        data = file.read(path.stat().st_size)
+    check_size(len(data), BYTES_MAX, "bytes")  # a recording may have grown
+    try:
+        return text_of(data, "it")
+    except InvalidError as error:
+        raise TraceError(str(error)) from None
 
 
 class _Header(NamedTuple):
@@ -81,20 +83,12 @@ class _Header(NamedTuple):
 
 
 class _Csv:
-    def __init__(self, path: Path, encoding: str) -> None:
-        self._path = path
-        self._encoding = encoding
-        try:
-            lines = self._count_lines()
-        except UnicodeDecodeError:
-            if encoding != "utf-8-sig":
-                raise
-            self._encoding = "cp1252"
-            lines = self._count_lines()
+    def __init__(self, text: str) -> None:
+        self._text = text
         self._header = _find_header(next(self._blocks(0), ""))
         self.headings = self._header.cells
         self.full_labels = self._header.full_labels
-        self.rows = lines - self._header.line
+        self.rows = text.count("\n") + (not text.endswith("\n")) - self._header.line
         self.has_decimal_points = self._header.delimiter == ","
 
     def position(self, row: int) -> str:
@@ -106,18 +100,17 @@ class _Csv:
             columns = self._split_regular(block) or self._split_irregular(block, row)
             yield [pc.utf8_trim_whitespace(column) for column in columns]
             row += len(columns[0])
-
-    def _count_lines(self) -> int:
-        return sum(block.count("\n") for block in self._blocks(0))
+        self._text = ""  # the later steps need the memory
 
     def _blocks(self, skipped_lines: int) -> Iterator[str]:
-        with self._path.open(encoding=self._encoding) as file:
-            for _ in range(skipped_lines):
-                file.readline()
-            while block := file.read(_BLOCK_BYTES):
-                rest = file.readline(_BLOCK_BYTES + 1)
-                check_size(len(rest), _BLOCK_BYTES, "characters in one line")
-                yield (block + rest).removesuffix("\n") + "\n"
+        text, start = self._text, 0
+        for _ in range(skipped_lines):
+            start = text.find("\n", start) + 1
+        while start < len(text):
+            end = text.find("\n", start + _BLOCK_BYTES) + 1 or len(text)
+            check_size(end - start - _BLOCK_BYTES, _BLOCK_BYTES, "characters in one line")
+            yield text[start:end].removesuffix("\n") + "\n"
+            start = end
 
     def _split_regular(self, block: str) -> list[pa.Array] | None:
         """Split a block quickly, if each of its lines is a complete row."""
@@ -159,8 +152,8 @@ class _Csv:
 
 
 def _has_content(cells: list[str]) -> bool:
-    """Return whether a row is neither blank nor a comment. Spreadsheets' errors, such as #REF!, are content."""
-    return bool("".join(cells).strip()) and not re.match(r"#(?!#+$|[A-Z/0]+[!?]?$).", cells[0])
+    """Return whether a row is not blank, a comment or Markdown's fence. An error such as #REF! is content."""
+    return bool("".join(cells).strip()) and not re.match(r"```|#(?!#+$|[A-Z/0]+[!?]?$).", cells[0])
 
 
 def _find_header(text: str) -> _Header:
@@ -168,22 +161,50 @@ def _find_header(text: str) -> _Header:
     found = []
     for delimiter in "\t;,|":
         reader = csv.reader(io.StringIO(text.lstrip("\ufeff")), delimiter=delimiter, skipinitialspace=True)
-        lines = islice(reader, _TITLE_LINES_MAX)
-        rows = ((reader.line_num, [cell.strip() for cell in cells]) for cells in lines if _has_content(cells))
-        full_labels: list[str] = []
+        rows: list[tuple[int, list[str]]] = []
         with suppress(csv.Error):
-            for (line, cells), (_, below) in pairwise(rows):
-                if "Full label" in cells:
-                    full_labels = cells
-                if _is_header(cells, below):
-                    found.append(_Header(line, delimiter, cells, len(cells) == len(below), full_labels))
-                    break
+            lines = filter(_has_content, islice(reader, _TITLE_LINES_MAX))
+            rows.extend((reader.line_num, [cell.strip() for cell in cells]) for cells in lines)
+        if header := _header_among(rows, delimiter):
+            found.append(header)
     if not found:
         raise TraceError(
             "it has no header with rows of times and rates below it: use CSV or Parquet with columns such as "
             "time,topic,bytes_per_s."
         )
     return max(found, key=lambda header: header.fits_next_row)
+
+
+def _header_among(rows: list[tuple[int, list[str]]], delimiter: str) -> _Header | None:
+    """Return the first header among numbered rows. A row of units below it becomes part of its headings."""
+    full_labels: list[str] = []
+    for at, (line, cells) in enumerate(rows[:-1]):
+        if "Full label" in cells:
+            full_labels = cells
+        below = rows[at + 1][1]
+        if at + 2 < len(rows) and (with_units := _with_units(cells, below)):
+            line, cells, below = rows[at + 1][0], with_units, rows[at + 2][1]
+        if _is_header(cells, below):
+            return _Header(line, delimiter, cells, len(cells) == len(below), full_labels)
+    return None
+
+
+def _with_units(headings: list[str], below: list[str]) -> list[str] | None:
+    """Return headings such as ``orders (MB/s)`` if the row below them has their units, and otherwise None."""
+    units = [cell.strip("()[] ") for cell in below]
+    if len(units) != len(headings) or any(re.match(r"[-+.,]?\d", unit) or looks_like_time(unit) for unit in units):
+        return None
+    if any(map(is_time_heading, below)) and not any(map(is_time_heading, headings)):
+        return None  # a title above the header
+    rated = [at for at, unit in enumerate(units) if unit_in(unit) or ((known := unit_of(unit)) and known.measure)]
+    if not rated or not all(headings[at] for at in rated) or below == headings:
+        return None
+    merged = list(headings)
+    for at, (heading, unit) in enumerate(zip(headings, units, strict=True)):
+        is_new = unit and unit not in heading.partition("(")[2]
+        if is_new and (at in rated or is_time_heading(f"{heading} ({unit})")):
+            merged[at] = f"{heading} ({unit})"
+    return merged
 
 
 def _is_header(cells: list[str], below: list[str]) -> bool:

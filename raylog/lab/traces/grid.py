@@ -83,14 +83,11 @@ def looks_cumulative(samples: Samples) -> bool:
     return bool(rises.max() >= max(4, (samples.series == rises.argmax()).sum() / 2))
 
 
-def differentiate(samples: Samples, is_guess: bool, notes: Notes) -> None:
+def differentiate(samples: Samples, notes: Notes) -> None:
     """Replace counters with their increase per second. A reset leaves a gap."""
     increases, elapsed_ms = np.diff(samples.values), np.diff(samples.ms)
     resets = (samples.continues & (increases < 0)).sum()
-    remedy = " If they are rates already, set trace.values=rates." if is_guess else ""
-    notes.add(
-        f"The values were read as counters, and converted to rates (resets: {resets:,}).{remedy}", is_warning=is_guess
-    )
+    notes.add(f"The values were read as counters, and converted to rates (resets: {resets:,}).")
     kept = np.flatnonzero(samples.continues & (increases >= 0))
     if not len(kept):
         raise TraceError("its values only fall, so they are not counters: add --set trace.values=rates.")

@@ -6,6 +6,7 @@ from typing import Final, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
+from raylog.lab.traces.copies import COPIES_REMEDY
 from raylog.lab.traces.grid import Samples
 from raylog.lab.traces.layout import SeriesKey, labels_in
 from raylog.lab.traces.notes import Notes
@@ -15,6 +16,11 @@ _MEASURE_HEADING: Final = re.compile(r"query|_*(metric|measure(ment)?|field|stat
 _MEASURE_CELL: Final = re.compile(
     r"(.*(bytes|messages|records).?)?(in|out)(.?per.?sec)?|min(imum)?|max(imum)?|avg|average|p\d\d", re.IGNORECASE
 )
+_SOURCE_HEADING: Final = re.compile(
+    r"(.*[\W_])?(broker|node|host|server|pod|instance|client|producer|source|cluster|region|zone|group)(.?(id|name))?",
+    re.I,
+)
+_REPLICA_HEADING: Final = re.compile(r"replica(.?id)?|role|is.?leader", re.IGNORECASE)
 
 
 class TextColumn(NamedTuple):
@@ -55,9 +61,10 @@ def split_series(
             )
     headings = [column.heading for column in columns]
     notes.add(f"These columns tell the series apart: {quoted(*headings)}.")
-    if not _differ_at_one_time(samples):
-        notes.warn("These series have equal values: if they are copies of each other, set trace.duplicates=mean.")
     has_names = has_topics or len({key.name for key in keys}) > 1 or "topic" in labels_in(keys[0].name)
+    if any(map(_REPLICA_HEADING.fullmatch, headings)) or not (has_names or _differ_at_one_time(samples)):
+        raise TraceError(f"the rows that differ in {quoted(*headings)} may be copies: {COPIES_REMEDY}")
+    has_names |= bool(keys[0].partition) and all(map(_SOURCE_HEADING.fullmatch, headings))
     found = []
     for at in firsts:
         key = keys[samples.series[at]]
@@ -68,10 +75,11 @@ def split_series(
 
 
 def alternating(samples: Samples, columns: list[TextColumn]) -> list[str]:
-    """Return the headings of the columns whose few texts take turns within a series.
+    """Return the headings of the columns whose few sources, such as hosts, take turns within a series.
 
-    Such rows may come from several sources, which ``split_series`` cannot detect because their times never coincide.
+    ``split_series`` cannot detect them, because their times never coincide.
     """
+    columns = [column for column in columns if _SOURCE_HEADING.fullmatch(column.heading)]
     columns = [column for column in columns if 1 < len(column.texts) <= len(column.ids) / 3]
     if not columns:
         return []

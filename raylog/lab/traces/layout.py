@@ -11,10 +11,13 @@ from raylog.lab.traces.notes import Notes
 from raylog.lab.traces.numbers import MISSING
 from raylog.lab.traces.times import is_time_heading, looks_like_time
 from raylog.lab.traces.trace import SERIES_MAX, Series, TraceError, quoted
-from raylog.lab.traces.units import PER_INTERVAL, Unit, unit_in, unit_of, without_unit
+from raylog.lab.traces.units import PER_INTERVAL, Unit, unit_in, unit_of, with_period, without_unit
 
 ONLY_TOPIC: Final = "traffic"
 """The topic of a file that names none."""
+
+SUMMARY: Final = r"(?i)^(((grand |sub-?)?totals?|sum|average|avg|mean|min(imum)?|max(imum)?)\b\D*|summe|gesamt)$"
+"""The label of a row that sums up the others, and therefore has no time."""
 
 _SAMPLE_ROWS: Final = 50
 _TOPIC: Final = r"(kafka.?)?topics?(.?name)?"
@@ -26,7 +29,7 @@ _RATE: Final = (
 )
 _SOURCE: Final = r"(broker|node)(.?id)?"
 _LABEL: Final = re.compile(r"""\b(?:kafka_)?(topic|partition)\s*[=:]\s*["']?(?!N/A)([\w.-]+)""")
-_BRACKETS: Final = re.compile(r"(.*)[(\[]([^(\[]*)[)\]]")
+_BRACKETS: Final = re.compile(r"(.*)[(\[\uff08]([^(\[\uff08]*)[)\]\uff09]")
 
 
 class SeriesKey(NamedTuple):
@@ -66,10 +69,9 @@ def layout_of(headings: list[str], columns: list[pa.Array], chosen: str | list[i
 
     ``chosen`` is ``trace.column``, or the columns that are known to hold one series each.
     """
-    cells = [
-        [str(cell) for cell in column[:_SAMPLE_ROWS].to_pylist() if str(cell).lower() not in MISSING]
-        for column in columns
-    ]
+    rows = [list(map(str, row)) for row in zip(*(column[:_SAMPLE_ROWS].to_pylist() for column in columns), strict=True)]
+    rows = [row for row in rows if not re.match(SUMMARY, next(filter(None, row), ""))] or rows
+    cells = [[cell for cell in column if cell.lower() not in MISSING] for column in zip(*rows, strict=True)]
     time = _time_columns(headings, cells)
     left = [number for number, heading in enumerate(headings) if number not in time and (heading or cells[number])]
 
@@ -91,7 +93,7 @@ def layout_of(headings: list[str], columns: list[pa.Array], chosen: str | list[i
         notes.add(f"The column {quoted(headings[topic])} was read as the topic.")
     if isinstance(chosen, list):
         rates, topic, partition = chosen, None, None
-    elif chosen is not None and not (rates := named(re.escape(chosen))):
+    elif chosen is not None and not (rates := named(re.escape(chosen)) or named(rf"{re.escape(chosen)} \(.*\)")):
         raise TraceError(f"it has no column {quoted(chosen)}: set trace.column to one of {quoted(*headings)}.")
     if not rates:
         raise TraceError(f"none of the columns {quoted(*headings)} has rates: add one such as bytes_per_s.")
@@ -119,7 +121,9 @@ def layout_of(headings: list[str], columns: list[pa.Array], chosen: str | list[i
 def _query_unit(query: str) -> Unit | None:
     """Find the unit in one of Datadog's queries, such as ``sum:kafka.messages_in{*}.as_count()``."""
     unit = unit_in(query.partition("{")[0].rpartition(":")[2])
-    return (unit or Unit(1, "bytes"))._replace(period_s=PER_INTERVAL) if ".as_count()" in query else unit
+    if ".as_count()" in query:
+        return (unit or Unit(1, "bytes"))._replace(period_s=PER_INTERVAL)
+    return with_period(unit, query)
 
 
 def _is(pattern: str, heading: str) -> bool:
@@ -160,15 +164,13 @@ def _rate_column(headings: list[str], candidates: list[int], notes: Notes) -> in
     plain = [number for number in candidates if _is(_RATE, without_unit(headings[number]))]
     in_bytes = [number for number in plain if _measure(headings[number]) == "bytes"]
     per_time = [number for number in in_bytes if re.search(r"(?i)/|per|ps|_s", headings[number])]
-    for found in (candidates, per_time, plain):
+    sized = [number for number in candidates if _measure(headings[number]) == "bytes"]
+    for found in (candidates, per_time, plain if {*sized} <= {*plain} else []):
         if len(found) == 1:
-            # The only heading in bytes is no guess.
-            sized = [number for number in candidates if _measure(headings[number]) == "bytes"]
             if found not in (candidates, sized):
                 others = quoted(*(headings[number] for number in candidates if number not in found))
-                notes.warn(
-                    f"The produced rate was read from {quoted(headings[found[0]])} rather than {others}: to choose "
-                    "the column, set trace.column."
+                notes.add(
+                    f"The produced rate was read from {quoted(headings[found[0]])} rather than {others} (trace.column)."
                 )
             return found[0]
     raise TraceError(
@@ -183,6 +185,8 @@ def series_unit(name: str) -> Unit | None:
         return unit
     metric = name.partition("{")[0]
     unit = unit_in(metric)
+    if _is(r".*(bytes|bits|(byte|bit).?rate)", metric) and not labels_in(metric):
+        return unit
     return unit if unit and (unit.period_s is not None or "{" in name or "(" in name or is_counter(name)) else None
 
 

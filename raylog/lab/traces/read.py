@@ -1,5 +1,6 @@
 """Reads a trace from a CSV or Parquet file. Every assumption becomes a note, a warning or an error."""
 
+import re
 from copy import copy
 from itertools import chain
 from math import gcd
@@ -12,23 +13,26 @@ from numpy.typing import NDArray
 
 from raylog.lab.traces import cloudwatch, grid
 from raylog.lab.traces.cells import Cells
-from raylog.lab.traces.consumed import warn_of_consumed, warn_of_extremes
+from raylog.lab.traces.consumed import refuse_consumed, refuse_extremes
+from raylog.lab.traces.copies import by_series
 from raylog.lab.traces.files import Table, open_table
 from raylog.lab.traces.grid import Samples
 from raylog.lab.traces.keys import alternating, split_series
-from raylog.lab.traces.layout import Layout, SeriesKey, is_counter, layout_of, series_of, series_unit
+from raylog.lab.traces.layout import Layout, SeriesKey, is_counter, layout_of, series_of, series_unit, without_labels
 from raylog.lab.traces.notes import Notes
 from raylog.lab.traces.period import Period, period_of
 from raylog.lab.traces.times import Times, parse_times
 from raylog.lab.traces.totals import totals_in
-from raylog.lab.traces.trace import VALUES_MAX, Series, Trace, TraceError, TraceOptions, check_size, quoted
-from raylog.lab.traces.units import PER_INTERVAL, Unit, unit_in, unit_of
+from raylog.lab.traces.trace import VALUES_MAX, Trace, TraceError, TraceOptions, check_size, quoted
+from raylog.lab.traces.units import PER_INTERVAL, Unit, unit_in, unit_of, with_period
 from raylog.model.errors import InvalidError
 from raylog.model.text.paths import expand_home
 
 _VALUE_MAX: Final = 1e20
 """Above any 64-bit counter."""
 _BYTES_PER_S_MAX: Final = 1e12
+_LEADERS_METRIC: Final = re.compile(r"(bytes|messages).?in", re.IGNORECASE)
+"""Kafka's BytesInPerSec and MessagesInPerSec, in which each broker counts only the partitions that it leads."""
 
 
 def read_trace(path: Path | str, options: TraceOptions | None = None) -> Trace:
@@ -40,7 +44,7 @@ def read_trace(path: Path | str, options: TraceOptions | None = None) -> Trace:
     except TraceError as error:
         where = "" if table is None or error.row is None else f", {table.position(error.row)}"
         raise InvalidError(f"The trace {path}{where}: {error}") from None
-    except (OSError, UnicodeError, pa.ArrowException) as error:
+    except (OSError, pa.ArrowException) as error:
         if isinstance(error, OSError) and error.strerror:
             raise InvalidError(f"The trace {path} cannot be read: {error.strerror}.") from error
         raise InvalidError(
@@ -63,6 +67,8 @@ class _Reader:
         self._table = table
         self._options = options
         self._notes = Notes()
+        self._has_amounts = False
+        """Whether the file states a unit without a period, such as bytes."""
         self._metrics = cloudwatch.columns_of(table.headings, table.full_labels, options.column, self._notes)
         self._unit = None if options.unit is None else unit_of(options.unit.replace("_", " "))
         if options.unit is not None and not (self._unit and self._unit.measure):
@@ -80,9 +86,9 @@ class _Reader:
         heading = "" if layout.is_wide else headings[layout.rates[0]]
         units = self._convert(samples, cells, self._default_units(layout, heading, keys))
         if sources and {unit.period_s for unit in units} != {PER_INTERVAL}:
-            notes.warn(
-                f"Rows that differ in {quoted(*sources)} were read as one series, because their times differ: to add "
-                "them up, give them the same times, and otherwise set trace.duplicates=mean."
+            raise TraceError(
+                f"the rows of each {quoted(*sources)} have their own times: to add them up, give them the same times. "
+                "If they are one series, add --set trace.duplicates=mean."
             )
 
         samples.keep(np.lexsort((samples.ms, samples.series)))
@@ -96,14 +102,10 @@ class _Reader:
         start_ms, step_ms, rates = self._rates(samples, names, kind, layout, times.lacks_seconds)
         if period is not None and options.to is not None:
             rates = rates[: max(1, -((start_ms - period.to_ms) // step_ms))]
-        totals = totals_in(names, rates, layout.lists_topics, options.totals, notes)
-        series = series_of(keys, totals, notes)
-        distinct, rates = _by_series(series, rates)
-        if len(distinct) < len(series) - len(totals):
-            self._note_added_series()
-        counted = [name for at, name in enumerate(names) if at not in totals]
-        warn_of_consumed(self._measures(layout, heading, counted), notes)
-        warn_of_extremes(counted, notes)
+        self._refuse_other_measures(layout, heading, names)
+        series = series_of(keys, totals_in(names, rates, layout.lists_topics, options.totals, notes), notes)
+        are_shares = bool(self._metrics) or any(map(_LEADERS_METRIC.search, (heading, layout.query, *names)))
+        distinct, rates = by_series(series, rates, options.duplicates, are_shares, notes)
         return Trace(
             start_ms=start_ms,
             step_s=step_ms / 1000,
@@ -115,23 +117,17 @@ class _Reader:
             zone=times.zone,
         )
 
-    def _note_added_series(self) -> None:
-        # CloudWatch has each broker's own share of a topic, whereas other files may have a series for each replica.
-        is_guess = not self._metrics and self._options.duplicates != "sum"
-        remedy = " If they are replicas, export only the leaders' rates, and otherwise set trace.duplicates=sum."
-        self._notes.add(
-            "Series of the same topic and partition, such as one for each broker, were added up."
-            + (remedy if is_guess else ""),
-            is_warning=is_guess,
-        )
-
-    def _measures(self, layout: Layout, heading: str, names: list[str]) -> list[str]:
-        """Return the texts that may say what was measured, apart from a column that the user has chosen."""
+    def _refuse_other_measures(self, layout: Layout, heading: str, names: list[str]) -> None:
+        """Raise TraceError if a heading, a query or a series' name suggests something else than the produced rate."""
         is_chosen = self._options.column is not None
         if self._metrics:
-            return [] if is_chosen else [column.metric for column in self._metrics]
-        in_headings, in_cells = (names, []) if layout.is_wide else ([heading], [] if layout.lists_topics else names)
-        return [layout.query, *in_cells, *([] if is_chosen else in_headings)]
+            refuse_consumed([column.metric for column in self._metrics], is_chosen)
+            return
+        refuse_consumed([heading], is_chosen)
+        refuse_consumed([layout.query], is_chosen)
+        if not layout.lists_topics and self._options.totals != "keep":
+            refuse_consumed(names, is_chosen)
+            refuse_extremes(names)
 
     def _load(self) -> tuple[Layout, Cells]:
         table, headings = self._table, list(self._table.headings)
@@ -147,6 +143,8 @@ class _Reader:
         cells = Cells(headings, layout, self._options.decimal)
         for columns in chain([first], batches):
             cells.add(columns)
+        if cells.summary_rows:
+            self._notes.add(f"Rows of totals or statistics were ignored ({cells.summary_rows:,}).")
         return layout, cells
 
     def _keys(self, samples: Samples, cells: Cells, layout: Layout) -> tuple[list[SeriesKey], list[str]]:
@@ -166,8 +164,11 @@ class _Reader:
 
     def _default_units(self, layout: Layout, heading: str, keys: list[SeriesKey]) -> list[Unit | None]:
         """Return each series' unit, for cells without one."""
-        stated = self._unit or unit_in(heading) or layout.query_unit
-        units = [stated or (None if layout.lists_topics else series_unit(key.name)) for key in keys]
+        stated = self._unit or with_period(unit_in(heading), heading) or layout.query_unit
+        units = [
+            stated or (None if layout.lists_topics else with_period(series_unit(key.name), without_labels(key.name)))
+            for key in keys
+        ]
         for at, column in enumerate(self._metrics):
             units[at] = column.unit(self._unit) or units[at]
         return units
@@ -259,13 +260,14 @@ class _Reader:
                     unit = unit._replace(period_s=default.period_s)
                 elif self._unit is not None:
                     self._notes.add("trace.unit was not applied to values that have their own unit.")
+                self._has_amounts |= unit.period_s is None and (default is not None or has_units)
                 samples.values[selected] *= multiple * self._bytes_of(unit, row) / (unit.period_s or 1)
                 used.add(unit)
         return used
 
     def _assume(self, unit: Unit | None) -> Unit:
         if unit is None:
-            self._notes.warn("Values without a unit were read as bytes: for another unit, set trace.unit.")
+            self._notes.warn("Values without a unit were read as bytes per second: for another unit, set trace.unit.")
         elif self._unit is None and (unit.factor != 1 or unit.is_guess):
             self._notes.add(
                 f"The header's unit was read as {unit}: for another unit, set trace.unit.", is_warning=unit.is_guess
@@ -301,16 +303,18 @@ class _Reader:
         if kind == "counters":
             if periods - {None, 1}:
                 raise TraceError("counters have no period: set trace.unit to one such as B or records.")
-            grid.differentiate(samples, self._options.values is None, self._notes)
+            grid.differentiate(samples, self._notes)
         elif PER_INTERVAL in periods:
             if len(periods) > 1:
                 raise TraceError("it mixes rates with totals per interval: keep one kind.")
             samples.values *= 1000 / step_ms
-        elif None in periods:
-            self._notes.warn(
-                "The values were read as rates per second, because their unit has no period: set trace.unit to one "
-                "such as B/s, or to B/interval for totals."
-            )
+        elif self._has_amounts:
+            if self._unit is None and kind is None and step_ms != 1000:
+                raise TraceError(
+                    "its unit has no period, so a value may be a rate or the total of a time step: add --set "
+                    "trace.unit with a period, such as B/s or B/interval."
+                )
+            self._notes.add("The values were read as rates per second (trace.unit).")
         _check_plausible(samples.values.max(), int(samples.rows[samples.values.argmax()]))
 
 
@@ -344,15 +348,3 @@ def _resolve_repeated_hour(samples: Samples, later_ms: NDArray[np.int64]) -> Non
             samples.ms[at] = later_ms[at]
         else:
             reached[samples.series[at]] = samples.ms[at]
-
-
-def _by_series(
-    series: list[Series | None], rates: NDArray[np.float64]
-) -> tuple[tuple[Series, ...], NDArray[np.float64]]:
-    """Sort the columns of ``rates``, and add up those of the same series."""
-    columns = {each: number for number, each in enumerate(sorted(set(filter(None, series))))}
-    summed = np.zeros((len(rates), len(columns)))
-    for each, own in zip(series, rates.T, strict=True):
-        if each is not None:
-            summed[:, columns[each]] += own
-    return tuple(columns), summed

@@ -120,7 +120,7 @@ def _not_a_time(text: str, row: int) -> TraceError:
 
 
 def _parse_all(rows: Mapping[str, int], order: str | None, notes: Notes) -> tuple[str, list[datetime]]:
-    """Parse dates in the given order of day and month, or else in the one that gives the shortest valid trace."""
+    """Parse dates in the given order of day and month, or else in the only one that gives the shortest trace."""
     if order is not None:
         orders = [order]
     elif all(text[:4].isdecimal() for text in rows) or re.match(r"\d+\.", next(iter(rows))):
@@ -145,11 +145,18 @@ def _parse_all(rows: Mapping[str, int], order: str | None, notes: Notes) -> tupl
     best = min(days, key=days.__getitem__)
     times = readings.pop(best)
     for other, reading in readings.items():
-        if reading != times:
-            notes.add(
-                f"The dates were read as {best}, from {times[0]:%Y-%m-%d}: if that is wrong, set trace.dates={other}.",
-                is_warning=days[other] != days[best],
+        if reading == times:
+            continue
+        if days[other] == days[best]:
+            text, row = next(each for each, one, two in zip(rows.items(), times, reading, strict=True) if one != two)
+            raise TraceError(
+                f"{quoted(text)} may begin with the day or the month: add --set trace.dates=day-first or "
+                "trace.dates=month-first.",
+                row,
             )
+        notes.add(
+            f"The dates were read as {best}, from {times[0]:%Y-%m-%d}, which makes them consecutive (trace.dates)."
+        )
     if times[0].date() == _EPOCH.date():
         notes.add("The times have no dates, and were read as times of one day.")
     return best, times

@@ -9,10 +9,10 @@ from numpy.typing import NDArray
 
 from raylog.lab.traces.layout import bare_name, labels_in
 from raylog.lab.traces.notes import Notes
-from raylog.lab.traces.trace import quoted
+from raylog.lab.traces.trace import TraceError, quoted
 
 _TOTAL: Final = re.compile(r"(grand )?total|sum|all topics", re.IGNORECASE)
-_UNNAMED: Final = re.compile(r"|value|sum|(all|total)( .*)?|.* total|.*\bn/a|.*\w[({].*", re.IGNORECASE)
+_UNNAMED: Final = re.compile(r"|\*|value|sum|[_(<]*(all|total)[_)>]*( .*)?|.* total|.*\bn/a|.*\w[({].*", re.IGNORECASE)
 """What a chart calls a series without a topic, including its query."""
 _QUERY_BY_TOPIC: Final = re.compile(r"\bby ?\([^)]*\btopic\b")
 _ROUNDING: Final = 0.011
@@ -29,7 +29,8 @@ type Rates = NDArray[np.float64]
 def totals_in(names: Sequence[str], rates: Rates, is_literal: bool, how: str | None, notes: Notes) -> set[int]:
     """Return the columns of ``rates`` to leave out.
 
-    ``is_literal`` says that the names come from a column of topics, and ``how`` is ``trace.totals``.
+    ``is_literal`` says that the names come from a column of topics, and ``how`` is ``trace.totals``. Raises
+    TraceError for a sum that may be a total or a topic.
     """
     if how == "keep":
         return set()
@@ -48,20 +49,18 @@ def totals_in(names: Sequence[str], rates: Rates, is_literal: bool, how: str | N
         parts = _parts_of(rates[:, at], smaller, _ROUNDING)
         if parts is None or parts.sum(axis=0).max() > (1 - 2 * _ROUNDING) * parts.sum():
             continue  # two topics may well have the same traffic
-        is_topic = is_literal or "topic" in labels_in(names[at])
-        if how == "ignore" or (not is_topic and _vary_independently(parts)):
+        if how == "ignore":
             totals.add(at)
+        elif is_literal or "topic" in labels_in(names[at]):
+            notes.add(f"The topic {quoted(names[at])} equals the sum of others, and was kept (trace.totals).")
         else:
-            notes.warn(
-                f"{quoted(names[at])} equals the sum of other series, but was read as a topic: if it is their total, "
-                "set trace.totals=ignore."
+            raise TraceError(
+                f"{quoted(names[at])} equals the sum of other series: add --set trace.totals=ignore if it is their "
+                "total, or trace.totals=keep if it is a topic."
             )
     if totals:
         shown = quoted(*sorted({names[at] for at in totals}))
-        notes.add(
-            f"These series were ignored as totals of the others: {shown}. Otherwise set trace.totals=keep.",
-            is_warning=how is None,
-        )
+        notes.add(f"These series were ignored as totals of the others: {shown} (trace.totals).")
     return totals
 
 

@@ -30,6 +30,9 @@ _WORD_START: Final = r"(?:\b|(?-i:(?<=[a-z]{3})(?=[A-Z])))"
 _IN_HEADING: Final = re.compile(
     rf"{_WORD_START}(?:{_SIZE}|(?P<multiple>k ?)?(?:{_RECORDS}))(?: ?(?:in|out))?{_PER}\b", re.IGNORECASE | re.ASCII
 )
+_RATE_WORD: Final = re.compile(
+    r"(?:\b|_|minute|mean|byte|bit|\bi|(?=(?-i:R)))rate(?![a-z])|throughput|bandwidth|per_second\(", re.I
+)
 
 
 class Unit(NamedTuple):
@@ -67,6 +70,11 @@ def unit_in(heading: str) -> Unit | None:
     # Identifiers are often all lower case, so mb_per_s means megabytes.
     unit = _unit(found, is_bits=found["base"] == "b" and (not found[0].islower() or found[0].endswith("bps")))
     return unit._replace(is_guess=found["base"] == "b" and found[0].islower())
+
+
+def with_period(unit: Unit | None, name: str) -> Unit | None:
+    """Make an amount one per second if its name calls it a rate, as ``Incoming Byte Rate`` and ``rate(…)`` do."""
+    return unit._replace(period_s=1) if unit and unit.period_s is None and _RATE_WORD.search(name) else unit
 
 
 def without_unit(heading: str) -> str:

@@ -94,14 +94,14 @@ def test_an_ambiguous_download_names_the_option_that_settles_it(read, ends, opti
     assert list(means(read(rows, **{option: value})).values()) == [len(ends)]
 
 
-@pytest.mark.parametrize("name", [QUERY, "Value", "", "prod-kafka", "All brokers"])
+@pytest.mark.parametrize("name", [QUERY, "Value", "", "__all__", "All brokers"])
 def test_a_total_is_recognised_by_its_rounded_values(read, name):
     assert list(means(read(grafana({"a": A, name: A + B + C, "b": B, "c": C})))) == ["a", "b", "c"]
 
 
 def test_a_total_of_only_some_series(read):
     rows = grafana({"a": A, "b": B, "c": C, "east": A + B})
-    assert list(means(read(rows))) == ["a", "b", "c"]
+    assert list(means(read(rows, totals="ignore"))) == ["a", "b", "c"]
     assert "east" in means(read(rows, totals="keep"))
 
 
@@ -109,7 +109,7 @@ def test_topics_that_only_resemble_a_total_stay(read):
     assert len(read(grafana({"a": A, "mirror": A, "tiny": B / 1000})).series) == 3
     assert len(read(grafana({"broker 1": A, "broker 2": A})).series) == 2
     rows = grafana({"my orders": 5 * A, "b": 3 * A, "c": 2 * A})
-    assert len(read(rows).series) == 3 and "trace.totals=ignore" in " ".join(read(rows).notes)
+    assert len(read(rows, totals="keep").series) == 3
     assert list(means(read(rows, totals="ignore"))) == ["b", "c"]
 
 
@@ -117,7 +117,8 @@ def test_topics_that_only_resemble_a_total_stay(read):
     ("headings", "series", "expected"),
     [
         ("query group", {"q topic:a": 1, "q topic:b": 1, "q topic:N/A": 2}, {"a": 1, "b": 1}),
-        ("query group", {"q host:x,topic:a": 1, "q host:y,topic:a": 1}, {"a": 2}),
+        ("query group", {"q host:x,topic:a": 1, "q host:y,topic:a": 2}, {"a": 3}),
+        ("query group", {"bytes_in.rate host:x,topic:a": 1, "bytes_in.rate host:y,topic:a": 1}, {"a": 2}),
         ("region service", {"eu a": 1, "eu b": 2, "us a": 4}, {"eu-a": 1, "eu-b": 2, "us-a": 4}),
         ("topic broker", {"a 1": 1, "a 2": 2, "b 1": 4}, {"a": 3, "b": 4}),
         ("metric env stream", {"m prod a": 1, "m prod b": 2}, {"a": 1, "b": 2}),
@@ -129,8 +130,8 @@ def test_text_columns_identify_the_series(read, headings, series, expected):
 
 
 def test_a_remark_does_not_split_a_series(read):
-    rows = [[at(n), "a", host, "late" if n % 2 else "fine", 1] for n in range(6) for host in "xy"]
-    assert read([["time", "topic", "host", "state", "value"], *rows, rows[0]]).rates.tolist() == [[2]] * 6
+    rows = [[at(n), "a", host, "late" if n % 2 else "fine", host] for n in range(6) for host in (1, 2)]
+    assert read([["time", "topic", "broker", "state", "value"], *rows, rows[0]]).rates.tolist() == [[3]] * 6
 
 
 @pytest.mark.parametrize(("heading", "cells"), [("query", ["produced", "fetched"]), ("way", ["in", "out"])])
@@ -149,12 +150,11 @@ def test_totals_at_irregular_times_keep_their_bytes(read, gaps, resolution_ms, c
     assert trace.rates.sum() * trace.step_s == pytest.approx(1000 * count)
 
 
-@pytest.mark.parametrize("heading", ["bytes", "rate"])
-def test_values_at_uneven_times_are_rates_by_default_with_a_warning(read, heading):
+def test_values_without_a_unit_at_uneven_times_are_rates(read):
     times = np.random.default_rng(2).choice(600_000, 200, replace=False)
-    trace = read([["time", heading], *([START_MS + ms, 1000] for ms in times)])
+    trace = read([["time", "rate"], *([START_MS + ms, 1000] for ms in times)])
     assert means(trace) == {"traffic": 1000}
-    assert any("B/interval" in warning for warning in trace.warnings)
+    assert any("bytes per second" in warning for warning in trace.warnings)
 
 
 @pytest.mark.parametrize(
@@ -230,11 +230,12 @@ def test_the_summary(read):
     ]
 
 
-@pytest.mark.parametrize("unrelated", [{}, {"other": B / 4}])
 @pytest.mark.parametrize("exception", [0, 100])
-def test_a_brief_change_does_not_turn_a_steady_topic_into_a_total(read, exception, unrelated):
-    series = {"orders": [30] * 30, "clicks": [20] * 28 + [exception] * 2, "logs": [10] * 30} | unrelated
-    assert means(read(grafana(series))).keys() == series.keys()
+def test_a_brief_change_does_not_turn_a_steady_topic_into_a_total(read, exception):
+    series = {"orders": [30] * 30, "clicks": [20] * 28 + [exception] * 2, "logs": [10] * 30}
+    assert means(read(grafana(series | {"other": B / 4}))).keys() == {*series, "other"}
+    with pytest.raises(InvalidError, match=r"trace\.totals=keep"):
+        read(grafana(series))
 
 
 @pytest.mark.parametrize("late_s", [0, 7])
@@ -247,16 +248,6 @@ def test_overlapping_exports_of_totals_count_once(read, late_s):
 def test_requests_of_one_size_may_or_may_not_be_copies(read):
     with pytest.raises(InvalidError, match="several totals"):
         read([["time", "bytes"], *([at(n // 2), 1000] for n in range(20)), [at(10), 5]], unit="B/interval")
-
-
-def test_series_with_equal_values_may_be_copies(read):
-    def rows(factor):
-        cells = [[at(n), "a", name, own * A[n]] for n in range(30) for name, own in (("x", 1), ("y", factor))]
-        return [["time", "topic", "replica", "value"], *cells]
-
-    assert "trace.duplicates=mean" in " ".join(read(rows(1)).notes)
-    assert "trace.duplicates=mean" not in " ".join(read(rows(2)).notes)
-    assert means(read(rows(1), duplicates="mean")) == pytest.approx({"a": A.mean()})
 
 
 def test_sums_that_are_rarer_than_their_period_keep_their_bytes(read):

@@ -56,6 +56,12 @@ LAYOUTS = {
     "german sheet": "Übersicht;;;;;\r;;;;;\r;Datum;Uhrzeit;a;b;\r;26.11.2026;13:00;1.500;3;\r;;;;;\r"
     ";26.11.2026;13:01;2,5;4;\r",
     "total and index": f',time,a,b,Total\n0,{T0},"1,500",3,1503\n1,{T1},2.5,4,6.5\n',
+    "row of totals": f"time,a,b\n{T0},1500,3\n{T1},2.5,4\n\nTotal,1502.5,7\nAverage,751.25,3.5",
+    "totals by topic": f"time,stream,rate\n,Total,9\n{T0},a,1500\n{T1},a,2.5\nTotal a,,9\n{T0},b,3\n{T1},b,4",
+    "row of units": f"time,a,b\nUTC,[kB/s],B/min\n{T0},1.5,180\n{T1},0.0025,240",
+    "units below a title": f"Traffic,,\nZeit,topic,rate\n,,kB/s\n{T0},a,1.5\n{T1},a,.0025\n{T0},b,.003\n{T1},b,.004",
+    "no units": f"time,a,b\n,-,-\n{T0},1500,3\n{T1},2.5,4",
+    "pasted": f"```csv\ntime,a,b\n{T0},1500,3\n{T1},2.5,4\n```",
     "comments": f"# mine\ntime, a, b\n{T0}, 1500, 3,\n  \n# more\ntime, a, b\n{T1}, 2.5, 4\n",
     "brokers": minutes(
         'm{topic="a",pod="1"};m{topic="a",pod="2"};m{topic="b"};m{pod="1"}', "750;750;3;753", "2;0.5;4;6"
@@ -189,8 +195,18 @@ def test_a_later_block_settles_the_decimal_mark_and_keeps_line_numbers(read, mon
         read(minutes("a", "1\n\n# comment", *[1] * 19, "x"))
 
 
+def test_a_row_of_units_leaves_the_columns_their_names(read):
+    trace = read("time,a,b\nmin,MB/s,MB/s\n0,2,5\n1,1,5", column="a")
+    assert (trace.step_s, rates(trace)) == (60, [[2e6, 1e6]])
+
+
+def test_full_width_brackets(read):
+    trace = read(minutes("a \uff08kB/s\uff09", 2, 1))
+    assert (trace.series, rates(trace)) == ((("a", None),), [[2000, 1000]])
+
+
 def test_names_become_distinct_topics(read):
-    trace = read(minutes("a b;a-b;<i>", "1;2;3", "1;2;3"))
+    trace = read(minutes("a b;a-b;<i>", "1;2;4", "1;2;4"))
     assert [series.topic for series in trace.series] == ["a-b", "a-b-2", "i"]
 
 
@@ -222,7 +238,8 @@ def test_names_become_distinct_topics(read):
         (minutes("topic;partition;rate", "a;0;1", "a;999999999;1"), {}, "line 3.*not a partition"),
         (minutes("a", 1, "1;5"), {}, "line 3.*this row has 3"),
         (minutes("a;note", '1;"open', "2;", "3;"), {}, "line 2.*quotes"),
-        (minutes("a", 2, 1) + "Total;3", {}, "line 4: 'Total' is not a time"),
+        (minutes("a", 2, 1) + "Monday;3", {}, "line 4: 'Monday' is not a time"),
+        (minutes("a", 2, 1) + ";3", {}, "line 4: '' is not a time"),
         (minutes("a", 2, 1), {"time_zone": "Mars"}, "not a time zone"),
         ("time,a\n0,1\n0,2\n60,1", {}, "line 3.*trace.duplicates"),
         ("time,a\n1.7957E+12,1\n1.7957E+12,2", {}, "line 2.*rounded"),

@@ -1,4 +1,4 @@
-"""A guess on which a trace's total depends is a warning, until an option settles it."""
+"""An ambiguous trace is refused, and a convention on which its total depends is a warning, until an option is set."""
 
 import json
 import re
@@ -12,6 +12,7 @@ from raylog.lab.simulation.result import Result
 from raylog.lab.sweeps import api
 from raylog.lab.traces.read import read_trace
 from raylog.lab.traces.trace import TraceOptions
+from raylog.model.errors import InvalidError
 
 A, B = np.random.default_rng(1).uniform(10, 90, (2, 30)).round()
 BYTES_S = {"unit": "B/s"}
@@ -51,39 +52,7 @@ UNEVEN_S = [0, 1, 7, 9, 30, 31, 200, 204]
 
 GUESSES = {
     "no unit": (table("a", "{a}"), "read as bytes", BYTES_S),
-    "no period": (table("Traffic (in bits)", "{a}", seconds=range(0, 36_000, 3600)), "no period", {"unit": "bit/h"}),
-    "no period in the cells": (table("a", "{a} MB"), "no period", {"unit": "MB/interval"}),
     "bits or bytes": (table("mb_per_s", "{a}"), "header's unit", {"unit": "MB/s"}),
-    "outgoing": (IN_AND_OUT, "consumed.*'Total Outgoing Byte Rate'", {"column": "Total Incoming Byte Rate"}),
-    "sent": (
-        table("received_bytes,sent_bytes", "3,6"),
-        "consumed.*'sent_bytes'",
-        {"column": "received_bytes", **BYTES_S},
-    ),
-    **{
-        f"{produced} beside {consumed}": (
-            table(f"{produced},{consumed}", "{a} B/s,{b} B/s"),
-            f"consumed.*'{consumed}'",
-            {"column": produced},
-        )
-        for produced, consumed in [
-            ("kafka-0 in", "kafka-0 out"),
-            ("Broker 1 Incoming", "Broker 1 Outgoing"),
-            ("In - orders", "Out - orders"),
-            ("eth0 rx", "eth0 tx"),
-            ("Request bytes", "Response bytes"),
-        ]
-    },
-    "extremes": (table("min,avg,max", "1 B/s,{a} B/s,{sum} B/s"), "statistics.*'min', 'max'", {"column": "avg"}),
-    "only consumed": (table("topic,BytesOutPerSec", "a,6"), "consumed", {"column": "BytesOutPerSec"}),
-    "consumed metric": (cloudwatch("BytesOutPerSec Average"), "consumed", {"column": "BytesOutPerSec"}),
-    "maximum": (cloudwatch("BytesInPerSec Maximum"), "'Maximum' was read as the mean", {"column": "Maximum"}),
-    "two measures": (table("topic,bytes,bytes_per_s", "a,1,2"), "rather than 'bytes'", {"column": "bytes_per_s"}),
-    "total": (SPLIT, "ignored as totals.*'orders'", {"totals": "ignore"}),
-    "no total": (table("a,b,c", "5 B/s,3 B/s,2 B/s"), "'a' equals the sum", {"totals": "keep"}),
-    "replicas": (REPLICAS, "equal values", {"duplicates": "mean"}),
-    "brokers": (table("topic,broker,bytes_per_s", "a,1,{a}", "a,2,{b}"), "added up", {"duplicates": "sum"}),
-    "staggered hosts": (STAGGERED, "differ in 'host'", {"duplicates": "mean"}),
     "copies": (table("bytes_per_s", "{a}", "{a}"), "counted once", {"duplicates": "sum"}),
     "no seconds": (
         "time,B/s\n" + "".join(f"11/26/2026 13:0{n // 2},{9 - n}\n" for n in range(4)),
@@ -98,9 +67,7 @@ GUESSES = {
     "pause": (table("B/interval", "{a}", seconds=UNEVEN_S), "Pauses of up to 169 s", {"gaps": "zero"}),
     "gap": (table("B/s", "{a}", seconds=[0, 60, 120, 300]), "interpolated", {"gaps": "interpolate"}),
     "late start": ("seconds,a (B/s),b (B/s)\n0,2,\n60,1,5\n120,1,4", "zero for the rest: 'b ", {"gaps": "zero"}),
-    "counters": (table("bytes_total", "{count}"), "as counters", {"values": "counters"}),
     "decimal": (table("B/s", "1.500"), "as in English", {"decimal": "point"}),
-    "dates": ("time,B/s\n01/02/2026 23:00,2\n02/02/2026 00:00,1", "day-first", {"dates": "day-first"}),
 }
 
 
@@ -112,36 +79,91 @@ def test_a_guess_is_a_warning_until_an_option_settles_it(read, text, warning, op
     assert read(text, **options).warnings == ()
 
 
-@pytest.mark.parametrize(
-    ("text", "guessed", "options", "correct"),
-    [
-        (SPLIT, (A + B).mean(), {"totals": "keep"}, 2 * (A + B).mean()),
-        (REPLICAS, 3 * A.mean(), {"duplicates": "mean"}, A.mean()),
-        (IN_AND_OUT, 90e6, {"column": "Total Incoming Byte Rate"}, 30e6),
-    ],
-    ids=["split topic", "replicas", "consumed"],
-)
-def test_the_option_that_a_warning_names_corrects_the_total(read, text, guessed, options, correct):
-    trace = read(text)
-    assert trace.rates.sum(axis=1).mean() == pytest.approx(guessed)
-    assert f"trace.{next(iter(options))}" in trace.warnings[0]
-    assert read(text, **options).rates.sum(axis=1).mean() == pytest.approx(correct)
+def by_broker(partition, *cells):
+    headings = (f'"m{{topic=""a"",{partition}pod=""{n}""}}"' for n in range(len(cells)))
+    return table(",".join(headings), ",".join(cells))
+
+
+MEAN, SUM = A.mean(), (A + B).mean()
+AMBIGUOUS = {
+    "no period": (table("topic,bytes", "a,{a}"), {"unit": "B/interval"}, MEAN / 60),
+    "no period in wide headings": (table("a_bytes,b_bytes", "{a},{b}"), {"unit": "B/interval"}, SUM / 60),
+    "no period in the cells": (table("a", "{a} MB"), {"unit": "B/s"}, 1e6 * MEAN),
+    "no period in a query": (table("query,group,value", "sum:sum.bytes,topic:a,{a}"), {"unit": "B/min"}, MEAN / 60),
+    "outgoing": (IN_AND_OUT, {"column": "Total Incoming Byte Rate"}, 30e6),
+    **{
+        f"{produced} beside {other}": (table(f"{produced},{other}", "{a} B/s,{b} B/s"), {"column": produced}, MEAN)
+        for produced, other in [
+            ("in", "out"),
+            ("received_bytes", "sent_bytes"),
+            ("kafka-0 in", "kafka-0 out"),
+            ("Broker 1 Incoming", "Broker 1 Outgoing"),
+            ("In - orders", "Out - orders"),
+            ("eth0 rx", "eth0 tx"),
+            ("Request bytes", "Response bytes"),
+            ("avg", "max"),
+            ("orders_avg", "orders_max"),
+            ("orders", "orders (p99)"),
+        ]
+    },
+    "topics named like a pair": (table("orders-in,orders-out", "{a},{b}"), {"totals": "keep"}, SUM),
+    "only consumed": (table("topic,BytesOutPerSec", "a,6"), {"column": "BytesOutPerSec"}, 6),
+    "consumed query": (table("query,group,value", "sum:net.bytes_out.rate,topic:a,1"), {"column": "value"}, 1),
+    "consumed metric": (cloudwatch("BytesOutPerSec Average"), {"column": "BytesOutPerSec"}, 30),
+    "maximum": (cloudwatch("BytesInPerSec Maximum"), {"column": "Maximum"}, 30),
+    "two measures": (table("topic,value,wire B/s", "a,1,2"), {"column": "wire B/s"}, 2),
+    "split topic": (SPLIT, {"totals": "keep"}, 2 * SUM),
+    "total": (SPLIT, {"totals": "ignore"}, SUM),
+    "total of fixed shares": (table("cluster,b,c", "5,3,2"), {"totals": "ignore"}, 5),
+    "replicas": (REPLICAS, {"duplicates": "mean"}, MEAN),
+    "replicas that differ": (by_broker('partition=""0"",', "{a}", "{b}"), {"duplicates": "mean"}, SUM / 2),
+    "copies of a topic": (by_broker("", "{a}", "{a}"), {"duplicates": "mean"}, MEAN),
+    "equal shares": (by_broker("", "{a}", "{a}"), {"duplicates": "sum"}, 2 * MEAN),
+    "roles": (table("topic,role,B/s", "a,leader,{a}", "a,follower,{b}"), {"duplicates": "mean"}, SUM / 2),
+    "staggered hosts": (STAGGERED, {"duplicates": "mean"}, 1.5),
+    "dates": ("time,B/s\n01/02/2026 06:00,2\n01/02/2026 07:00,1", {"dates": "day-first"}, 1.5),
+}
+
+
+@pytest.mark.parametrize(("text", "options", "rate"), AMBIGUOUS.values(), ids=AMBIGUOUS)
+def test_an_ambiguous_trace_is_refused_with_the_option_that_settles_it(read, text, options, rate):
+    with pytest.raises(InvalidError, match=rf"trace\.{next(iter(options))}"):
+        read(text)
+    assert read(text, **options).rates.sum(axis=1).mean() == pytest.approx(rate)
+
+
+@pytest.mark.parametrize("options", [{}, {"column": "value"}])
+def test_rows_of_both_directions_are_refused(read, options):
+    with pytest.raises(InvalidError, match="'Bytes sent' may be consumed"):
+        read(table("series,value", "Bytes received,1", "Bytes sent,2"), **options)
 
 
 @pytest.mark.parametrize(
-    ("text", "warning"),
+    ("text", "options", "rate"),
     [
-        (table("in,out", "1,2"), "consumed.*'out'"),
-        (table("series,value", "Bytes received,1", "Bytes sent,2"), "consumed.*'Bytes sent'"),
-        (table("query,group,value", "sum:kafka.net.bytes_out.rate,topic:a,1"), "consumed"),
-        (table('kafka_bytesout_rate{topic="a"}', "1"), "consumed"),
-        ("time,B/s\n0,2\n60,1", "name the column 'seconds'"),
+        (table("Incoming Byte Rate", "{a}"), {}, MEAN),
+        (table("rate(bytesin_total[5m])", "{a}"), {}, MEAN),
+        (table("bytes", "{a}", seconds=range(30)), {}, MEAN),
+        (table("bytes", "{a}"), {"unit": "B"}, MEAN),
+        (table("bytes", "{a}"), {"values": "rates"}, MEAN),
+        (table("bytes_total", "{count}"), {}, 10),
+        (table("topic,bytes,bytes_per_s", "a,1,2"), {}, 2),
+        (table("topic,broker,B/s", "a,1,{a}", "a,2,{b}"), {}, SUM),
+        (table("topic,partition,broker,B/s", "a,0,1,{a}", "a,0,2,0"), {}, MEAN),
+        (table("topic,B/s", "a,{sum}", "a-eu,{a}", "a-us,{b}"), {}, 2 * SUM),
+        (table("topic,B/s", "min,{a}", "max,{b}"), {}, SUM),
+        (table("a,b,Total", "{a} B/s,{b} B/s,{sum} B/s"), {}, SUM),
     ],
-    ids=["bare headings", "series", "query", "metric", "unit of times"],
+    ids=range(12),
 )
-def test_guesses_that_only_another_file_settles(read, text, warning):
-    [found] = read(text, **BYTES_S).warnings
-    assert re.search(warning, found)
+def test_what_a_file_or_an_option_states_is_read_without_a_warning(read, text, options, rate):
+    trace = read(text, **options)
+    assert (trace.rates.sum(axis=1).mean(), trace.warnings) == (pytest.approx(rate), ())
+
+
+def test_times_from_zero_are_seconds(read):
+    [found] = read("time,B/s\n0,2\n60,1").warnings
+    assert "name the column 'seconds'" in found
 
 
 @pytest.mark.parametrize(
@@ -155,7 +177,7 @@ def test_guesses_that_only_another_file_settles(read, text, warning):
         table("topic,host,B/interval", "a,x,1") + table("", "a,y,2", seconds=range(30, 1800, 60)).partition("\n")[2],
         table("MB/s", "{count}"),
         cloudwatch("BytesInPerSec Average"),
-        "time,B/s\n01/02/2026 06:00,2\n01/02/2026 07:00,1",
+        "time,B/s\n01/02/2026 23:00,2\n02/02/2026 00:00,1",
         "minutes,B/s\n0,2\n1,1",
     ],
     ids=range(10),
@@ -166,11 +188,11 @@ def test_what_a_file_states_or_what_leaves_the_total_alone_is_no_warning(read, t
 
 @pytest.fixture
 def trace(tmp_path):
-    (tmp_path / "dashboard.csv").write_text("seconds,Incoming B/s,Outgoing B/s\n0,30,60\n10,30,60")
+    (tmp_path / "dashboard.csv").write_text("seconds,orders,clicks\n0,30,60\n10,30,60")
     return tmp_path / "dashboard.csv"
 
 
-WARNING = "What looks like consumed traffic"
+WARNING = "Values without a unit"
 
 
 @pytest.mark.long
