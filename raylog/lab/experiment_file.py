@@ -29,7 +29,8 @@ from raylog.lab.experiment import (
     node_name,
 )
 from raylog.lab.shapes import Diurnal, Shape, Spike, Steady
-from raylog.lab.yaml_table import Table, read_yaml, reject_clock_times
+from raylog.lab.yaml_table import Table
+from raylog.lab.yaml_text import read_yaml
 from raylog.model.config import HostPort
 from raylog.model.errors import InvalidError
 from raylog.model.limits import Limits
@@ -79,8 +80,7 @@ def parse(text: str, name: str, file: str, *, is_simulated: bool = False) -> Exp
     ``is_simulated`` applies the model's size limits, and full-size defaults for a high rate. A real run has neither.
     """
     top = Table(read_yaml(text, file), file, is_simulated=is_simulated)
-    if is_full_size := simulated_keys.is_full_size(top):
-        reject_clock_times(text, file)
+    is_full_size = simulated_keys.is_full_size(top)
     trace = simulated_keys.trace(top)
     least = 0 if trace else 1
     cluster = _cluster(top, is_full_size=is_full_size)

@@ -3,10 +3,11 @@
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import fields
+from datetime import date
 from pathlib import PurePath
 from typing import Any, Final
 
-from raylog.lab.yaml_table import read_yaml
+from raylog.lab.yaml_text import read_yaml
 from raylog.model.errors import InvalidError
 from raylog.model.limits import Limits
 from raylog.model.settings.broker_config_keys import BROKER_CONFIGS
@@ -25,10 +26,9 @@ def setting_of(text: str) -> tuple[str, object]:
 
 
 def value_of(text: str) -> object:
-    """Parse a value as an experiment file would. Dates and times stay text, because YAML reads 14:30 as 870."""
-    if re.match(r"\s*[+-]?\d+[:-]\d", text):
-        return text.strip()
-    return read_yaml(text, f"The value '{text}'")
+    """Parse a value as an experiment file would. A date stays text, which a policy's options can carry."""
+    value = read_yaml(text, f"The value '{text}'")
+    return text.strip() if isinstance(value, date) else value
 
 
 def overridden(document: Any, settings: Mapping[str, object]) -> Any:

@@ -8,8 +8,6 @@ from datetime import UTC, date, datetime
 from pathlib import Path
 from typing import Any, Final
 
-import yaml
-
 from raylog.client.times import parse_absolute_time_ms, unix_ms
 from raylog.model.errors import InvalidError
 from raylog.model.text.paths import expand_home
@@ -29,36 +27,9 @@ _SHOWN_MAX: Final = 80
 _TIMES_MS: Final = range(*(unix_ms(datetime(year, 1, 1, tzinfo=UTC), default_zone=UTC) for year in (1971, 2200)))
 
 
-def read_yaml(text: str, what: str) -> Any:
-    """Parse YAML, which error messages refer to as ``what``. Raises InvalidError."""
-    try:
-        return yaml.safe_load(text)
-    except RecursionError:
-        raise InvalidError(f"{what} is not valid YAML: it is nested too deeply.") from None
-    except (yaml.YAMLError, ValueError) as error:  # ValueError: an impossible date
-        hint = "; replace its non-breaking spaces with ordinary ones" if "\xa0" in text else ""
-        raise InvalidError(f"{what} is not valid YAML: {_yaml_problem(error)}{hint}.") from error
-
-
-def reject_clock_times(text: str, file: str) -> None:
-    """Raise InvalidError for a value such as 14:30, which looks like a time of day but is the number 870 in YAML."""
-    for token in yaml.scan(text):
-        if isinstance(token, yaml.ScalarToken) and token.plain and re.fullmatch(r"[1-9]\d?:[0-5]\d", token.value):
-            raise InvalidError(
-                f"{file}: {token.value} in line {token.start_mark.line + 1} is ambiguous: write a duration such as "
-                f"{token.value.replace(':', 'h')}min, or put text in quotes."
-            )
-
-
 def seconds_in(text: str) -> float | None:
     """Convert a duration with a unit, such as ``1h30min``. Return None for any other text."""
     return parse_duration_s(text, refusing=NO_UNIT)
-
-
-def _yaml_problem(error: Exception) -> str:
-    if isinstance(error, yaml.MarkedYAMLError) and error.problem_mark is not None:
-        return f"{error.problem or error.context} in line {error.problem_mark.line + 1}"
-    return " ".join(str(error).split())
 
 
 class Table:

@@ -6,21 +6,19 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-import yaml
-
 from raylog.lab.experiment import Experiment
 from raylog.lab.experiment_file import parse, policy_in, read_source
 from raylog.lab.model import cluster
 from raylog.lab.model.scenario import Scenario
 from raylog.lab.overrides import overridden
 from raylog.lab.shipped import path_of
-from raylog.lab.simulated_keys import is_full_size
 from raylog.lab.simulation.evaluate import evaluate
 from raylog.lab.simulation.result import Result
 from raylog.lab.simulation.scenarios import scenario_of
 from raylog.lab.traces.read import read_trace
 from raylog.lab.traces.trace import Trace, TraceOptions
-from raylog.lab.yaml_table import Table, read_yaml, reject_clock_times
+from raylog.lab.yaml_table import Table
+from raylog.lab.yaml_text import read_yaml, yaml_of
 from raylog.model.errors import InvalidError
 from raylog.model.text.paths import expand_home
 from raylog.scaling.process import check_policy
@@ -122,18 +120,13 @@ def _experiment(name: str | Path | None, trace: Trace | str | Path | None, setti
     if trace is None and not settings:
         return parse(text, path.stem, str(path), is_simulated=True)
     document = read_yaml(text, str(path))
-    if is_full_size(Table(document, str(path), is_simulated=True)) or trace is not None:
-        reject_clock_times(text, str(path))
+    Table(document, str(path))  # refuses any document but a table
     if isinstance(document.get("trace"), str):
         document["trace"] = {"file": document["trace"]}
     if trace is not None:
         document = _with_trace(document, trace)
     document = _with_settings(document, settings, path.parent)
-    try:
-        text = yaml.safe_dump(document, sort_keys=False, default_flow_style=None, allow_unicode=True, width=120)
-    except yaml.YAMLError as error:
-        raise InvalidError(f"A setting cannot be {error.args[-1]!r}: use a number, text, a list or a dict.") from error
-    return parse(text, path.stem, str(path), is_simulated=True)
+    return parse(yaml_of(document), path.stem, str(path), is_simulated=True)
 
 
 def _with_trace(document: dict[str, Any], trace: Trace | str | Path) -> Any:

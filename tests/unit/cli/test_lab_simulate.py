@@ -86,7 +86,7 @@ def test_a_real_run_refuses_what_only_a_simulation_can_do(keys, reason, capsys, 
 @pytest.mark.parametrize(
     ("keys", "cluster", "wal"),
     [
-        ("events: [{at: 1:30, do: kill, node: b}]", LocalCluster(nodes=("a", "b")), "file"),
+        ("events: [{at: 90, do: kill, node: b}]", LocalCluster(nodes=("a", "b")), "file"),
         ("cluster: {kind: running}", RunningCluster(bootstrap="127.0.0.1:9092", address="", metrics=()), ""),
     ],
 )

@@ -195,7 +195,7 @@ def test_real_nodes_get_the_policy_too(tmp_path):
         ("events.zone=d", "one of a, b, c"),
         ("events.share=0", "must be above 0"),
         ("events.at=14:30", "a duration such as"),
-        ("start=2026-02-30", "a date and time"),
+        ("start=2026-02-30", "day 30"),
         ("trace.unit=MB/s", "but no trace"),
         ("topics.config.retention=1", "Unknown topic config"),
     ],
@@ -211,7 +211,10 @@ def test_a_bad_value_gets_one_sentence(settings, sentence):
 @pytest.mark.parametrize(
     ("line", "sentence"),
     [
-        ("seconds: 14:30", "14:30 in line 2 is ambiguous"),
+        ("seconds: 14:30", "a duration such as.*not '14:30'"),
+        ("trace: u.csv", "'trace' is repeated in line 2"),
+        ("cloud: {<<: {relay: true}, region: a, region: b}", "'region' is repeated in line 2"),
+        ("seed: !!bool x", "not valid YAML"),
         ("start: 2026-02-30", "not valid YAML"),
         ("seed:\xa01\nabout: a", "non-breaking spaces"),
         ("policy_options: &a {again: *a}", "at most 20,000 values"),
