@@ -7,16 +7,18 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from raylog.client.group_moves import move, planned_moves
-from raylog.client.groups import Group, by_name, delete_groups, description, rows_of
+from raylog.client.groups import Group, by_name, delete_groups, description, no_group, positions_of, rows_of
+from raylog.client.times import time_resembling
 from raylog.console.group_pace import (
-    SAMPLES_MAX,
     OffsetSample,
+    is_stalled,
     keeps_up,
     letters_verdict,
     pace_of,
     reasons,
     sample_offsets,
     verdict,
+    with_sample,
 )
 from raylog.console.registry import ApiRequest, Page, handles
 from raylog.model.errors import InvalidError
@@ -27,6 +29,8 @@ PAGE = Page(name="groups", title="Groups", order=40)
 _CLOCK: Final = SystemClock()
 _CACHE_TTL_S: Final = 4.0
 _SAMPLE_INTERVAL_S: Final = 2.0
+_SLOW_SAMPLE_FACTOR: Final = 10
+"""The cache keeps a slow result for several times as long as it took, which delays the next sample."""
 _LETTERS: Final = 100
 _LETTERS_TTL_S: Final = 10.0
 
@@ -58,6 +62,7 @@ def group(request: ApiRequest) -> Any:
         **found,
         "verdict": verdict(found, pace) + letters_verdict(found["letters"]),
         "keeps_up": keeps_up(found),
+        "is_stalled": is_stalled(found, pace),
         "reasons": list(reasons(found, pace)),
         "read_rate": None if pace is None else pace.read,
         "write_rate": None if pace is None else pace.written,
@@ -74,9 +79,11 @@ def _pending_letters(request: ApiRequest) -> dict[str, Any] | None:
 def _describe_and_sample(
     request: ApiRequest, before: tuple[dict[str, Any], list[OffsetSample]] | None
 ) -> tuple[dict[str, Any], list[OffsetSample]]:
+    begun_s = _CLOCK.monotonic()
     found = description(request.cluster, _requested_group(request))
     samples = [] if before is None else before[1]
-    return found, [*samples[1 - SAMPLES_MAX :], sample_offsets(found, _CLOCK.monotonic())]
+    now_s = _CLOCK.monotonic()
+    return found, with_sample(samples, sample_offsets(found, now_s), _SLOW_SAMPLE_FACTOR * (now_s - begun_s))
 
 
 @handles("POST", "/groups/{group}/offsets")
@@ -86,13 +93,36 @@ def move_offsets(request: ApiRequest) -> Any:
     if (to is None) == (by is None) or not isinstance(to, str | None) or not isinstance(by, int | None):
         raise InvalidError("Specify either 'to' (a position) or 'by' (a number of records) to reset offsets.")
     known = _requested_group(request)
-    planned = planned_moves(request.cluster, known, [str(topic)] if topic else (), to, by)
+    selected = [str(topic)] if topic else []
+    if topic and by is not None:  # only a committed offset can be shifted
+        places = positions_of(request.cluster, known)
+        selected = [f"{name}:{number}" for name, number in places if topic in (name, f"{name}:{number}")]
+        if not selected:
+            raise InvalidError(f"The group has no committed offsets in '{topic}' to shift: choose another position.")
+    planned = planned_moves(request.cluster, known, selected, to, by)
     if not planned:
         raise InvalidError("The group has no committed offsets: choose a topic.")
+    _refuse_beyond_end(planned, to, by)
     if request.body.get("preview") is not True:
         move(request.cluster, known, planned)
         request.cache.invalidate(f"group {known.name}", "groups-list")
     return planned
+
+
+def _refuse_beyond_end(planned: list[dict[str, Any]], to: str | None, by: int | None) -> None:
+    """Raise InvalidError for a number beyond the end of every partition. It is probably a mistake, such as a time, and
+    would skip the whole backlog."""
+    if by is not None and by > 0 and all(row["after"] < row["before"] + by for row in planned):
+        number, subject = by, f"A shift by {by} records goes"
+    elif to is not None and to.isdecimal() and all(row["after"] < int(to) for row in planned):
+        number, subject = int(to), f"The offset {to} is"
+    else:
+        return
+    time = time_resembling(number)
+    raise InvalidError(
+        f"{subject} beyond the end of every selected partition. To skip all unread records, reset to the latest offset."
+        + ("" if time is None else f" If you meant a Unix time, reset to the time {time}.")
+    )
 
 
 @handles("DELETE", "/groups/{group}")
@@ -155,6 +185,14 @@ def send_back(request: ApiRequest) -> Any:
 
 
 def _queue(request: ApiRequest, topic: object) -> str:
-    from raylog.client.redrive.queue import queue_of
+    from raylog.client.redrive.queue import configured_queue
 
-    return str(topic) if topic else queue_of(request.cluster, request.names["group"])
+    name = request.names["group"]
+    if found := topic or configured_queue(request.cluster, name):
+        return str(found)
+    if name not in by_name(request.cluster, name):
+        raise no_group(name)
+    raise InvalidError(
+        f"The group '{name}' has no dead-letter topic in its settings, or you are not authorised to see them: enter "
+        "the name of the dead-letter topic."
+    )

@@ -1,10 +1,20 @@
 """The console's diagnosis of a group's lag."""
 
+from collections.abc import Callable, Iterable
 from typing import Any
 
 import pytest
 
-from raylog.console.group_pace import OffsetSample, letters_verdict, pace_of, reasons, sample_offsets, verdict
+from raylog.console.group_pace import (
+    OffsetSample,
+    is_stalled,
+    letters_verdict,
+    pace_of,
+    reasons,
+    sample_offsets,
+    verdict,
+    with_sample,
+)
 
 
 def described(
@@ -51,7 +61,7 @@ def samples(read: list[int], written: int, seconds: float = 20.0) -> list[Offset
             {**described(), "offsets": [{"committed": 10, "end": 100, "lag": 0}]},
             [0],
             0,
-            "Nothing is left to read: retention has deleted records before the group consumed them.",
+            "Nothing is left to read: records were deleted before the group consumed them.",
         ),
     ],
 )
@@ -103,3 +113,45 @@ def test_rates_need_samples_far_enough_apart() -> None:
 )
 def test_pending_dead_letters_are_in_the_headline(pending: int, are_all: bool, sentence: str) -> None:
     assert letters_verdict({"count": pending, "are_all": are_all}) == sentence
+
+
+def headlines(times_s: Iterable[int], committed: Callable[[int], list[int]]) -> dict[int, str]:
+    """Return the verdict at each time at which the page is refreshed."""
+    series: list[OffsetSample] = []
+    found = {}
+    for at_s in times_s:
+        offsets = {("t", n): offset for n, offset in enumerate(committed(at_s))}
+        series = with_sample(series, OffsetSample(at_s=at_s, committed=offsets, ends=dict.fromkeys(offsets, 9000)), 0)
+        group = described(*(9000 - offset for offset in offsets.values()))
+        found[at_s] = verdict(group, pace_of(series))
+        assert is_stalled(group, pace_of(series)) == ("stalled" in found[at_s])
+    return found
+
+
+@pytest.mark.parametrize("times_s", [range(0, 46, 3), [0, *range(30, 46, 3)]])
+def test_a_consumer_that_commits_once_and_hangs_is_stalled(times_s: Iterable[int]) -> None:
+    found = headlines(times_s, lambda at_s: [500 if at_s > 10 else 0])
+    assert not any("catch up" in each for each in found.values())
+    assert found[45].startswith("The group is stalled")
+
+
+def test_a_stall_ends_an_earlier_estimate() -> None:
+    found = headlines(range(0, 46, 3), lambda at_s: [10 * min(at_s, 30)])
+    assert "catch up" in found[30]
+    assert found[42] == "The group is stalled: its offsets have not advanced for 12 s."
+
+
+def test_one_stalled_partition_is_in_the_headline() -> None:
+    found = headlines(range(0, 46, 3), lambda at_s: [10 * at_s, 10 * min(at_s, 30)])
+    assert found[42] == "The group is stalled in t:1, although other partitions advance."
+
+
+def test_a_consumer_that_commits_rarely_is_not_stalled_between_its_commits() -> None:
+    found = headlines(range(0, 300, 3), lambda at_s: [at_s // 30 * 300])
+    assert all("catch up" in each for at_s, each in found.items() if at_s >= 60)
+
+
+def test_a_transaction_marker_is_no_stall() -> None:
+    group = described(600, 1)
+    group["offsets"][1]["lag_seconds"] = 0.0
+    assert "catch up" in verdict(group, pace_of(samples([400, 0], 0)))

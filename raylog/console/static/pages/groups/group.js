@@ -81,9 +81,9 @@ function health(found, behind) {
 
 function lagHealth(found, behind) {
   if (!behind || found.keeps_up) return "good";
-  if (!found.members.length) return "bad";
-  if (found.read_rate === null) return "waits";
-  return found.read_rate === 0 || found.write_rate > 1.1 * found.read_rate ? "bad" : "good";
+  if (!found.members.length || found.is_stalled) return "bad";
+  if (!found.read_rate) return "waits";
+  return found.write_rate > 1.1 * found.read_rate ? "bad" : "good";
 }
 
 function reader(member, found) {

@@ -14,6 +14,8 @@ export function showLetters(view, name) {
   const list = h("section", { class: "card list" }, h("p", { class: "empty" }, "Loading…"));
   const message = h("div", { "aria-live": "polite" });
   const chosen = new Set();
+  let listed = null;  // the topic of the displayed dead letters, which the buttons resend
+  let round = 0;
   const sendChosen = h("button", { type: "button", disabled: true, onclick: () => send([...chosen].map(parsePlace)) }, "Resend selected");
   const sendAll = h("button", { type: "button", class: "primary", disabled: true, onclick: () => send(null) }, "Resend all");
   view.show({ title: "Dead letters", above: link(to("groups", name), name), beside: [sendChosen, sendAll] },
@@ -26,7 +28,7 @@ export function showLetters(view, name) {
   const send = async (letters) => {
     sendAll.disabled = sendChosen.disabled = true;
     try {
-      const done = await view.request("POST", path, { body: { from: queue.value || null, letters } });
+      const done = await view.request("POST", path, { body: { from: listed, letters } });
       note(`${counted(Object.values(done.sent).reduce((sum, count) => sum + count, 0), "record")} resent`);
       const reasons = new Map();
       done.left.forEach((left) => reasons.set(left.reason, (reasons.get(left.reason) ?? 0) + 1));
@@ -37,11 +39,15 @@ export function showLetters(view, name) {
     await refresh();
   };
   const refresh = async () => {
+    const own = ++round;
     chosen.clear();
     sendAll.disabled = sendChosen.disabled = true;
     try {
       const found = await view.request("GET", path, { query: queue.value ? { from: queue.value } : {} });
-      queue.placeholder = found.queue;
+      if (own !== round) return;
+      chosen.clear();
+      sendChosen.disabled = true;
+      listed = queue.placeholder = found.queue;
       sendAll.disabled = !found.rows.length;
       fill(list, table({
         label: "Dead letters", rows: found.rows, empty: `No pending dead letters in ${found.queue}.`, columns: [
@@ -53,7 +59,7 @@ export function showLetters(view, name) {
           { title: "Deliveries", number: true, wide: true, cell: (row) => number(row.deliveries) },
         ] }), !found.are_all && h("p", { class: "faint small" }, "The list is truncated. More dead letters are pending."));
     } catch (error) {
-      fill(list, h("p", { class: "empty" }, error.message));
+      if (own === round) fill(list, h("p", { class: "empty" }, error.message));
     }
   };
   refresh();

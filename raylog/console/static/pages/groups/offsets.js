@@ -14,17 +14,28 @@ export function resetOffsets(view, path, group) {
   const topic = h("select", {}, h("option", { value: "" }, "All of the group's topics"), topics.map((name) => h("option", { value: name }, name)));
   const place = h("select", {}, h("option", { value: "latest" }, "Latest: skip all unread records"), h("option", { value: "earliest" }, "Earliest: reread all records"),
     h("option", { value: "time" }, "A point in time"), h("option", { value: "by" }, "The current offset, shifted"));
-  const time = h("input", { type: "datetime-local", step: 1, value: local(Date.now() - 3600000) });
-  const by = h("input", { type: "number", value: -1000 });
-  const more = h("div", {});
+  const time = h("input", { type: "datetime-local", step: 1, required: true, max: "9999-12-31T23:59:59", value: local(Date.now() - 3600000) });
+  const by = h("input", { type: "number", required: true, min: -Number.MAX_SAFE_INTEGER, max: Number.MAX_SAFE_INTEGER, value: -1000 });
+  // The fields stay in the form, because moving one takes its focus away.
+  const fields = new Map([["time", h("label", {}, "Time", time)], ["by", h("label", {}, "Records (negative to rewind)", by)]]);
   const preview = h("div", { class: "preview", "aria-live": "polite" });
-  const wanted = () => ({ topic: topic.value || null, ...({
-    time: { to: new Date(time.value || Date.now()).toISOString() }, by: { by: Math.trunc(Number(by.value)) },
-  }[place.value] ?? { to: place.value }) });
+  const position = () => {
+    if (place.value === "time") {
+      if (!time.validity.valid) throw new Error("Enter a complete date and time.");
+      return { to: new Date(time.value).toISOString() };
+    }
+    if (place.value === "by") {
+      if (!by.validity.valid) throw new Error("Enter a whole number of records.");
+      return { by: by.valueAsNumber };
+    }
+    return { to: place.value };
+  };
+  const wanted = () => ({ topic: topic.value || null, ...position() });
 
   let round = 0;
   const updatePreview = async () => {
-    fill(more, place.value === "time" && h("label", {}, "Time", time), place.value === "by" && h("label", {}, "Records (negative to rewind)", by));
+    for (const [name, label] of fields) label.hidden = label.control.disabled = name !== place.value;
+    fill(preview, h("p", { class: "soft" }, "Calculating the effect…"));
     const own = ++round;
     await new Promise((resolve) => setTimeout(resolve, DEBOUNCE_MS));
     if (own !== round) return;
@@ -40,7 +51,7 @@ export function resetOffsets(view, path, group) {
   const running = group.members.length > 0;
   return dialog({ title: "Reset offsets", action: "Reset",
     body: [running && h("p", { class: "trouble" }, `The group has ${counted(group.members.length, "consumer")} running. Stop ${group.members.length === 1 ? "it" : "them"} first: offsets can be reset only while the group is inactive.`),
-      h("label", {}, "Topic", topic), h("label", {}, "Reset to", place), more, preview],
+      h("label", {}, "Topic", topic), h("label", {}, "Reset to", place), ...fields.values(), preview],
     send: async () => {
       await view.request("POST", `${path}/offsets`, { body: wanted() });
       note("Offsets reset");
