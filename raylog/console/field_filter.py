@@ -36,6 +36,18 @@ _COMPARISONS: Final[Mapping[str, Callable[[Any, Any], bool]]] = {
 _JSON: Final = json.JSONDecoder(parse_int=Decimal, parse_float=Decimal)
 
 
+class Content(NamedTuple):
+    """A key or value, parsed once for all conditions."""
+
+    data: bytes | None
+    document: object
+    is_binary: bool = False
+    is_decoded: bool = False
+    """Whether a schema produced the document."""
+    has_decimals: bool = False
+    """Whether its strings may stand for Avro decimals, which have trailing zeros."""
+
+
 class Condition(NamedTuple):
     """A comparison of one field with a literal."""
 
@@ -47,27 +59,40 @@ class Condition(NamedTuple):
     literal: str
     is_quoted: bool
 
-    def holds_for(self, document: object) -> bool:
-        """Return whether the condition holds for a key or value that ``document_of`` has parsed.
+    def holds_for(self, content: Content) -> bool:
+        """Return whether the condition holds for a key or value.
 
         A list satisfies it if any item does, and a missing field counts as null. ``!=`` is the negation of ``=``.
         """
-        return self._holds_for_any(_fields_at(document, self.path))
+        if self.path:
+            fields = _fields_at(content.document, self.path)
+            return not content.is_binary and self._holds_for_any(fields, has_decimals=content.has_decimals)
+        return self._holds_for_any(self._whole_fields(content), has_decimals=content.has_decimals)
 
     def holds_for_record(self, offset: int, headers: Iterable[tuple[str, bytes | None]]) -> bool:
         """Return whether the condition holds for a record's offset or headers. A repeated header counts as a list."""
         if self.path == ("offset",):
             return self._holds_for_any([Decimal(offset)])
         wanted = ".".join(map(str, self.path[1:]))
-        fields = [field for name, data in headers if name == wanted for field in _header_fields(data)]
+        fields = [field for name, data in headers if name == wanted for field in _untyped_fields(data)]
         return self._holds_for_any(fields or [None])
 
-    def _holds_for_any(self, fields: list[object]) -> bool:
-        if self.operator == "!=":
-            return not any(self._compares("=", field) for field in fields)
-        return any(self._compares(self.operator, field) for field in fields)
+    def _whole_fields(self, content: Content) -> list[object]:
+        """Return what a whole key or value can equal. Without a schema it is text, even if it resembles a number. It is
+        null only if the record has none."""
+        parsed = [field for field in _items([content.document]) if field is not None]
+        if content.is_decoded:
+            return parsed
+        if not isinstance(content.document, str | list):
+            return _untyped_fields(content.data)
+        return [*parsed, *_untyped_fields(content.data)] if self.operator in ("=", "==", "!=") else parsed
 
-    def _compares(self, name: str, field: object) -> bool:
+    def _holds_for_any(self, fields: list[object], *, has_decimals: bool = False) -> bool:
+        if self.operator == "!=":
+            return not any(self._compares("=", field, has_decimals) for field in fields)
+        return any(self._compares(self.operator, field, has_decimals) for field in fields)
+
+    def _compares(self, name: str, field: object, has_decimals: bool) -> bool:
         if name == "contains":
             return isinstance(field, str | Decimal) and self.literal.lower() in str(field).lower()
         compare = _COMPARISONS[name]
@@ -78,7 +103,8 @@ class Condition(NamedTuple):
             return is_number and compare(field, Decimal(self.literal))
         if not isinstance(field, str):
             return False
-        if is_number and not self.is_quoted:  # Protobuf's 64-bit integers and Avro's decimals are decoded as strings
+        # A string is ordered as a number, as Protobuf's 64-bit integers need, but the version 1.10 does not equal 1.1.
+        if is_number and not self.is_quoted and (has_decimals or compare is not operator.eq):
             return _NUMBER.fullmatch(field) is not None and compare(Decimal(field), Decimal(self.literal))
         return compare(field, self.literal)
 
@@ -115,7 +141,7 @@ def parse_filter(text: str) -> tuple[Condition, ...]:
 
 
 def document_of(text: str) -> object:
-    """Parse a key or value for ``Condition.holds_for``. Text that is not JSON counts as one string."""
+    """Parse a key or value. Text that is not JSON counts as one string."""
     with suppress(ValueError, ArithmeticError, RecursionError):
         return _JSON.decode(text)
     return text
@@ -126,9 +152,9 @@ def _is_record_path(path: list[str | int]) -> bool:
     return is_header or path == ["offset"]
 
 
-def _header_fields(data: bytes | None) -> list[object]:
-    """Return what a header's value can equal. Headers have no types, so ``true`` is both text and a Boolean. Binary
-    data equals nothing."""
+def _untyped_fields(data: bytes | None) -> list[object]:
+    """Return what bytes without a type, such as a header's value, can equal. ``true`` is both text and a Boolean.
+    Binary data equals nothing."""
     if data is None:
         return [None]
     try:

@@ -23,9 +23,11 @@ from raylog.client.cluster import Cluster, addresses_of
 from raylog.client.connection import ask_all, fetch_request, request_of
 from raylog.client.decoding import Part, may_have_schema_id, with_header_id
 from raylog.client.gaps import after_gaps, before_gaps
+from raylog.client.offsets import EARLIEST, list_offsets
 from raylog.client.topic_fetcher import TopicFetcher
-from raylog.console.field_filter import Condition, document_of
-from raylog.console.search_decoder import SearchDecoder, may_have_schema_ids
+from raylog.console.field_filter import Condition, Content, document_of
+from raylog.console.search_decoder import Decoded, SearchDecoder, may_have_schema_ids
+from raylog.console.text_search import contains, may_contain
 from raylog.model.errors import CorruptError, InvalidError, RetryError
 from raylog.protocol.batches.batch import HEADER_BYTES, BatchHeader, read_header
 from raylog.protocol.batches.compression import decompress
@@ -45,7 +47,7 @@ _ENCODED_BYTES: Final = 16 << 10
 """How much of a key or value a row keeps for decoding. A scan holds many more rows than it shows, so larger ones are
 fetched again."""
 _HEADERS_MAX: Final = 50
-_CONTROL: Final = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]")
+_CONTROL: Final = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f]")
 Row = dict[str, Any]
 _WINDOW_MAX: Final = 2000
 """The maximum number of records that a search scans in its first pass, across all partitions. Further passes scan
@@ -89,8 +91,8 @@ class TopicReader:
     def read(self, bounds: Bounds, may_have: Filter | None = None) -> Iterator[Step]:
         """Fetch each partition's offset range in ``bounds``, and yield the records of each Fetch response.
 
-        ``may_have`` tests a batch's uncompressed bytes, and the batch is skipped if it returns False. Raises
-        RaylogError.
+        ``may_have`` tests a batch's uncompressed bytes, and the batch is skipped if it returns False. Deleted
+        records are skipped too. Raises RaylogError.
         """
         left = {partition: begin for partition, (begin, end) in bounds.items() if begin < end}
         while left:
@@ -100,6 +102,8 @@ class TopicReader:
                 for part in self._fetch(broker, offsets):
                     number, offset = int(part.partition_index), offsets[part.partition_index]
                     own, following = records_in(number, part.records or b"", offset, bounds[number][1], may_have)
+                    if part.error_code:
+                        following = max(offset, self._log_start(number))
                     found += own
                     count += min(following, bounds[number][1]) - offset
                     is_empty = is_empty and following == offset
@@ -133,7 +137,8 @@ class TopicReader:
         return {number: (min(begins[number], end), end) for number, (_, end) in bounds.items()}
 
     def fetch_batches(self, partition: int, offset: int) -> bytes:
-        """Return a partition's batches from an offset, including transaction markers. Raises RaylogError."""
+        """Return a partition's batches from an offset, including transaction markers, or no bytes if that offset has
+        been deleted. Raises RaylogError."""
         (part,) = self._fetch(self._leader(partition), {partition: offset})
         return bytes(part.records or b"")
 
@@ -143,7 +148,7 @@ class TopicReader:
         for broker, own in self._by_broker(offsets).items():
             request = fetch_request(self._topic, own, _BYTES_MAX, partition_bytes_max)
             request = replace(request, isolation_level=_READ_COMMITTED)
-            yield from self._ask(broker, request, tolerated=ErrorCode.offset_out_of_range)
+            yield from self._ask(broker, request)
 
     def open_transactions(self, partition: int) -> dict[int, int]:
         """Return the first offset of each open transaction in a partition, by producer id. Raises RaylogError."""
@@ -153,6 +158,10 @@ class TopicReader:
         self._raise_for(part.error_code)
         starts = {one.producer_id: one.current_txn_start_offset for one in part.active_producers}
         return {producer: offset for producer, offset in starts.items() if offset >= 0}
+
+    def _log_start(self, partition: int) -> int:
+        place = (self._topic, partition)
+        return list_offsets(self._cluster, [place], EARLIEST)[place]
 
     def _leader(self, partition: int) -> str:
         leader = self._leaders.get(partition)
@@ -169,11 +178,12 @@ class TopicReader:
     def _fetch(self, broker: str, offsets: Mapping[int, int]) -> list[Any]:
         return self._ask(broker, fetch_request(self._topic, offsets, _BYTES_MAX, _PARTITION_BYTES_MAX))
 
-    def _ask(self, broker: str, request: Any, tolerated: ErrorCode = ErrorCode.none) -> list[Any]:
+    def _ask(self, broker: str, request: Any) -> list[Any]:
+        """Send a Fetch request, and return each partition's response. Only OFFSET_OUT_OF_RANGE is not raised."""
         (response,) = ask_all(self._cluster, broker, [request])
         parts_found = [part for topic in response.responses for part in topic.partitions]
         for part in parts_found:
-            if part.error_code is not tolerated:
+            if part.error_code is not ErrorCode.offset_out_of_range:
                 self._raise_for(part.error_code)
         self.may_read = True
         return parts_found
@@ -220,7 +230,9 @@ def _decompressed(batches: bytes, header: BatchHeader) -> bytes:
     return bytes(decompress(header.codec, body, max_bytes=MAX_UNCOMPRESSED_BYTES))
 
 
-def row_of(found: Found, bytes_max: int = SHORT_BYTES, *, keeps_encoded: bool = False) -> Row:
+def row_of(
+    found: Found, bytes_max: int = SHORT_BYTES, *, headers_max: int = _HEADERS_MAX, keeps_encoded: bool = False
+) -> Row:
     """Convert a record to a dictionary for the browser, with its key, value and headers truncated to ``bytes_max``.
 
     The state of a record's ``transaction`` is unknown until ``transaction_states`` has been consulted.
@@ -235,7 +247,8 @@ def row_of(found: Found, bytes_max: int = SHORT_BYTES, *, keeps_encoded: bool = 
         "time": record.timestamp_ms,
         "key": content(record.key, bytes_max),
         "value": content(record.value, bytes_max),
-        "headers": [[name, content(value, bytes_max)] for name, value in record.headers[:_HEADERS_MAX]],
+        "headers": [[name, content(value, bytes_max)] for name, value in record.headers[:headers_max]],
+        "has_more_headers": len(record.headers) > headers_max,
         "is_broken": found.is_broken,
         "transaction": "unknown" if found.is_transactional else None,
         **({"encoded": _encoded(record, max(bytes_max, _ENCODED_BYTES))} if keeps_encoded else {}),
@@ -287,6 +300,8 @@ class Wanted:
     letters."""
     conditions: tuple[Condition, ...] = ()
     """The conditions that a record must all satisfy."""
+    since_ms: int | None = None
+    """The earliest timestamp to accept. Timestamps need not rise with offsets, so a start offset is not enough."""
     is_newest_first: bool = True
     count: int = 50
     bytes_max: int = SHORT_BYTES
@@ -302,7 +317,7 @@ class Wanted:
         """Return a filter that rejects batches without the search text, or None if there is no search text."""
         if not self.text:
             return None
-        return self._is_in if decoder is None else lambda plain: self._is_in(plain) or may_have_schema_ids(plain)
+        return lambda plain: may_contain(plain, self.text) or (decoder is not None and may_have_schema_ids(plain))
 
     def select_matches(self, count: int, found: Iterable[Found], decoder: SearchDecoder | None = None) -> Looked:
         """Return display rows for the records in ``found`` that match. Without a ``decoder``, only raw bytes can match.
@@ -321,31 +336,33 @@ class Wanted:
         return Looked(count, rows)
 
     def _matches(self, record: Record, decoder: SearchDecoder | None) -> bool:
-        decoded = {part: text for part in _PARTS if decoder and (text := decoder.json_of(record, part))}
+        if self.since_ms is not None and record.timestamp_ms < self.since_ms:
+            return False
+        decoded = {part: own for part in _PARTS if decoder and (own := decoder.decode(record, part))}
         if self.text:
-            contents = [record.key, record.value, *(text.encode() for text in decoded.values())]
+            contents = [record.key, record.value, *(own.json.encode() for own in decoded.values())]
             for name, value in record.headers:
                 contents += [name.encode(), value]
-            if not any(each is not None and self._is_in(each) for each in contents):
+            if not any(each is not None and contains(each, self.text) for each in contents):
                 return False
-        documents: dict[Part, object] = {}
+        parts: dict[Part, Content] = {}
         for condition in self.conditions:
             if (part := condition.part) == "record":
                 holds = condition.holds_for_record(record.offset, record.headers)
             else:
-                if part not in documents:
-                    data = getattr(record, part)
-                    text = decoded.get(part) or ("null" if data is None else _as_text(data, is_whole=True))
-                    if text is None:
-                        return False
-                    documents[part] = document_of(text)
-                holds = condition.holds_for(documents[part])
+                if part not in parts:
+                    parts[part] = _parsed(getattr(record, part), decoded.get(part))
+                holds = condition.holds_for(parts[part])
             if not holds:
                 return False
         return True
 
-    def _is_in(self, data: bytes) -> bool:
-        return self.text.encode() in data or self.text.lower().encode() in data.lower()
+
+def _parsed(data: bytes | None, decoded: Decoded | None) -> Content:
+    if decoded is not None:
+        return Content(data, document_of(decoded.json), is_decoded=True, has_decimals=decoded.has_decimals)
+    text = "null" if data is None else _as_text(data, is_whole=True)
+    return Content(data, None, is_binary=True) if text is None else Content(data, document_of(text))
 
 
 def scan(reader: TopicReader, bounds: Bounds, wanted: Wanted, decoder: SearchDecoder | None = None) -> Iterator[Looked]:

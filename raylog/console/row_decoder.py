@@ -28,8 +28,7 @@ class RowDecoder:
         for part, (data, is_cut) in row.pop("encoded").items():
             if found := self._decoder.decode(part, self._fetch_whole(row, part, data) if is_cut else data, ()):
                 row[part] |= {
-                    # JSON allows an unescaped DEL, which would make the text count as binary.
-                    "decoded": content(found.json.replace("\x7f", r"\u007f").encode(), self._bytes_max),
+                    "decoded": content(found.json.encode(), self._bytes_max),
                     "schema": {"type": found.schema_type, "id": found.schema_id},
                 }
             elif self._failures:

@@ -5,7 +5,7 @@ Only the console's process looks schemas up, with the user's credentials. Ray ta
 
 from collections.abc import Callable
 from functools import lru_cache
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 from uuid import UUID
 
 from raylog.client.connection import Servers
@@ -15,7 +15,7 @@ from raylog.model.errors import CorruptError, InvalidError, NotFoundError
 from raylog.protocol.batches.records import Record
 from raylog.protocol.varints import read_varint
 from raylog.registry.errors import RegistryError
-from raylog.registry.schema import Resolved
+from raylog.registry.schema import AVRO, Resolved
 from raylog.registry.sources import StoredSchemas
 
 if TYPE_CHECKING:
@@ -62,13 +62,19 @@ class TopicSchemas:
         return schema
 
 
+class Decoded(NamedTuple):
+    json: str
+    has_decimals: bool
+    """Whether the schema has Avro decimals, which the JSON has as strings."""
+
+
 class SearchDecoder:
     def __init__(self, find: Callable[[SchemaKey], Resolved | None]) -> None:
         """``find`` returns a usable schema, or None."""
         self._find = find
         self._schema = lru_cache(_CACHED_IDS_MAX)(self._parse)
 
-    def json_of(self, record: Record, part: Part) -> str | None:
+    def decode(self, record: Record, part: Part) -> Decoded | None:
         """Return a record's key or value as JSON, or None if it has no known schema or does not match it."""
         data = record.key if part == "key" else record.value
         if data is None or not may_have_schema_id(data := with_header_id(part, data, record.headers)):
@@ -78,16 +84,18 @@ class SearchDecoder:
 
         try:
             id_, start = schema_id(data)
-            schema = self._schema((part, id_))
-            return None if schema is None else schema.to_json(data, start)
+            schema, has_decimals = self._schema((part, id_))
+            return None if schema is None else Decoded(schema.to_json(data, start), has_decimals)
         except MisfitError:
             return None
 
-    def _parse(self, key: SchemaKey) -> RegisteredSchema | None:
+    def _parse(self, key: SchemaKey) -> tuple[RegisteredSchema | None, bool]:
         from raylog.values.registered import registered_schema
 
-        schema = self._find(key)
-        return None if schema is None else registered_schema(schema)
+        if (schema := self._find(key)) is None:
+            return None, False
+        texts = (schema.text, *(text for _, text in schema.imports))
+        return registered_schema(schema), schema.type == AVRO and any('"decimal"' in text for text in texts)
 
 
 def may_have_schema_ids(plain: bytes) -> bool:

@@ -10,7 +10,8 @@ from confluent_kafka import Producer
 
 from raylog.cli.main import run
 from tests.browser.chromium import DESKTOP, PHONE, started
-from tests.browser.test_console_pages import HOSTILE, NAMELESS, _press, _type
+from tests.browser.keyboard import press_keys, type_into
+from tests.browser.test_console_pages import HOSTILE, NAMELESS, _press
 from tests.browser.test_schema_pages import shows
 from tests.harness.built_in_registry import running_registry
 from tests.harness.console import Browser, running_console
@@ -69,11 +70,11 @@ async def test_records_are_produced_with_a_schema_filtered_and_copied(console, t
         await shows(page, ".below", "No records found.")
         await _press(page, "Produce a record")
         await shows(page, "dialog", "encoded with version 1 (Avro)")
-        await _type(page, "dialog textarea", '{"id": "x", "note": ""}')
+        await type_into(page, "dialog textarea", '{"id": "x", "note": ""}')
         await submit(page)
         await shows(page, "dialog .trouble", "the field 'id' must be a 64-bit integer.")
         await check(page, "produce")
-        await _type(page, "dialog textarea", json.dumps(value))
+        await type_into(page, "dialog textarea", json.dumps(value))
         await submit(page)
         await shows(page, ".records", r'"note": "a\u202eb')
 
@@ -83,12 +84,12 @@ async def test_records_are_produced_with_a_schema_filtered_and_copied(console, t
         await page.run(f"{subject}.value = 'proto'; {subject}.dispatchEvent(new Event('change'))")
         await shows(page, "dialog", "(Protobuf)")
         await page.run("document.querySelector('[name=value-message]').value = 'B'")
-        await _type(page, "dialog textarea", f'{{"id": {ID + 1}}}')
+        await type_into(page, "dialog textarea", f'{{"id": {ID + 1}}}')
         await check(page, "produce-protobuf")
         await submit(page)
         await shows(page, ".records", f'Protobuf{{"id": "{ID + 1}"}}')
 
-        await _type(page, ".where input", f"value.id = {ID}")
+        await type_into(page, ".where input", f"value.id = {ID}")
         await page.run("document.querySelector('.where input').blur()")
         await page.wait_for(
             "[...document.querySelectorAll('.value-text .tag')].map((tag) => tag.textContent) == 'Avro'"
@@ -154,7 +155,7 @@ async def test_a_groups_name_is_escaped_and_its_dead_letters_are_counted(console
         ]
         await check(page, "group")
         await _press(page, "Delete")
-        await _type(page, "dialog input", ESCAPED)
+        await type_into(page, "dialog input", ESCAPED)
         assert await page.run("document.querySelector('dialog form').checkValidity()")
 
 
@@ -194,14 +195,14 @@ def fill(cluster, topic, count, **settings):
 
 
 async def apply_filter(page, where):
-    await _type(page, ".where input", where)
+    await type_into(page, ".where input", where)
     await page.run("document.querySelector('.where input').blur()")
 
 
 @pytest.mark.parametrize("size", [DESKTOP, PHONE])
 async def test_a_record_goes_where_the_dialog_says(cluster, address, tmp_path, check, size):
     assert not cluster.create_topic("keys", 7, {}).error_code
-    choices = [("CRC32", zlib.crc32(b"ann") % 7), ("Murmur2", 0), ("Partition 0", 0)]
+    choices = [("Murmur2", 0), ("CRC32", zlib.crc32(b"ann") % 7), ("Partition 0", 0)]
     async with started(tmp_path / "browser") as browser:
         page = await browser.open(f"{address}/records/keys", size=size)
         await shows(page, ".below", "No records found.")
@@ -211,8 +212,8 @@ async def test_a_record_goes_where_the_dialog_says(cluster, address, tmp_path, c
             if index:
                 await page.run(f"{CHOICE}.selectedIndex = {index}")
             assert text in await page.run(f"{CHOICE}.value")
-            await _type(page, "dialog input", "ann")
-            await _type(page, "dialog textarea", text)
+            await type_into(page, "dialog input", "ann")
+            await type_into(page, "dialog textarea", text)
             await check(page, f"placement-{size[0]}-{index}")
             await submit(page)
             await shows(page, ".record .value-text", text)
@@ -226,7 +227,7 @@ async def test_records_are_filtered_by_header_and_offset_and_downloaded(cluster,
         folder = tmp_path / name
         await browser.ask("Browser.setDownloadBehavior", behavior="allow", downloadPath=str(folder))
         await _press(page, "Download results")
-        await _type(page, "dialog input", str(limit))
+        await type_into(page, "dialog input", str(limit))
         await check(page, "download")
         await submit(page)
         path = folder / "events.jsonl"
@@ -249,7 +250,7 @@ async def test_records_are_filtered_by_header_and_offset_and_downloaded(cluster,
         ]
         await shows(page, "body", "Downloaded 650 records")
         assert await download("some", 510) == lines[:510]
-        await shows(page, "body", "Downloaded 510 records, which is the maximum. More may match.")
+        await shows(page, "main", "Downloaded 510 records, which is the maximum. More may match.")
 
         for where, message in ((".headers.source = none", "nothing to download"), (".offset =", "filter is invalid")):
             await apply_filter(page, where)
@@ -269,9 +270,9 @@ async def test_a_topic_is_emptied_only_after_its_name_is_typed(cluster, address,
         await shows(page, ".figures", "3records")
         await _press(page, "Empty")
         assert "source cluster" not in await page.run("document.querySelector('dialog').textContent")
-        await _type(page, "dialog input", "other")
+        await type_into(page, "dialog input", "other")
         assert not await page.run("document.querySelector('dialog form').checkValidity()")
-        await _type(page, "dialog input", topic)
+        await type_into(page, "dialog input", topic)
         await submit(page)
         return page
 
@@ -296,3 +297,70 @@ async def test_emptying_a_linked_topic_warns_about_its_source(cluster, address, 
         await shows(page, ".figures", "3records")
         await _press(page, "Empty")
         await shows(page, "dialog", "also deleted in its source cluster")
+
+
+ROWS = "document.querySelectorAll('.record')"
+
+
+async def test_live_records_leave_no_gap(cluster, address, tmp_path):
+    fill(cluster, "events", 5)
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "enable.idempotence": True, "linger.ms": 5000})
+
+    def places(end, begin=0):
+        return ",".join(f"0:{offset}" for offset in reversed(range(begin, end)))
+
+    async with started(tmp_path / "browser") as browser:
+        page = await browser.open(f"{address}/records/events")
+        await shows(page, ".records", "0:4")
+        await _press(page, "Live")
+        for count, end in ((395, 400), (700, 1100), (3, 1103)):
+            for _ in range(count):
+                producer.produce("events", b"x")
+            assert producer.flush(30) == 0
+            await shows(page, ".record", f"0:{end - 1}")
+            begin = max(0, end - 500)
+            assert await page.run(PLACES) == places(end, begin)
+            if begin:
+                await _press(page, "Older records")
+                await page.wait_for(f"{ROWS}.length === 550")
+                assert await page.run(PLACES) == places(end, begin - 50)
+        assert page.errors == []
+
+
+async def test_the_list_starts_at_the_typed_offset(cluster, address, tmp_path):
+    fill(cluster, "events", 100)
+    async with started(tmp_path / "browser") as browser:
+        page = await browser.open(f"{address}/records/events?partition=0")
+        await shows(page, ".record", "0:99")
+        await type_into(page, "[aria-label='From offset']", "12")
+        await press_keys(page, ["Tab"])
+        await page.wait_for(f"{PLACES}.startsWith('0:12,0:13,')")
+        await shows(page, ".segments [aria-pressed=true]", "Oldest")
+        await shows(await browser.open(f"{address}/records/events?partition=0&offset=34"), ".record .place", "0:34")
+
+
+async def test_typed_headers_are_all_stored_and_shown(cluster, address, tmp_path):
+    assert not cluster.create_topic("events", 1, {}).error_code
+    typed = {
+        "source: web": ["source", "web"],
+        "url: http://x?a=b": ["url", "http://x?a=b"],
+        "ce:id=a: b": ["ce:id", "a: b"],
+        "a = b": ["a", "b"],
+        "c:d": ["c", "d"],
+        "empty=": ["empty", ""],
+    } | {f"{number}=": [str(number), ""] for number in range(54)}
+    async with started(tmp_path / "browser") as browser:
+        page = await browser.open(f"{address}/records/events")
+        await shows(page, ".below", "No records found.")
+        await _press(page, "Produce a record")
+        await shows(page, "dialog", "Headers")
+        await type_into(page, "dialog textarea[placeholder]", "source web")
+        await submit(page)
+        await shows(page, "dialog .trouble", "needs a name and a value")
+        await type_into(page, "dialog textarea[placeholder]", "\n".join(typed))
+        await submit(page)
+        await shows(page, ".records", "0:0")
+        await page.run("document.querySelector('.record summary').click()")
+        await shows(page, ".record dl", "source")
+        shown = "[...document.querySelectorAll('.record dt')].map((it) => [it.textContent, it.nextSibling.textContent])"
+        assert await page.run(shown) == [["Key", "null"], *typed.values()]

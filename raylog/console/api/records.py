@@ -10,7 +10,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from confluent_kafka import KafkaException, Message
+from confluent_kafka import KafkaError, KafkaException, Message
 
 from raylog.client.cluster import Cluster, check_partition
 from raylog.client.decoding import Part
@@ -29,8 +29,8 @@ PAGE = Page(name="records", title="Records", order=30)
 _RECORDS_MAX: Final = 500
 _WHOLE_BYTES: Final = 1 << 30
 _ANY: Final = -1
-_PARTITIONERS: Final = ("consistent_random", "murmur2_random")
-"""librdkafka's names for its default partitioner, and for the one that hashes keys as Java clients do."""
+_PARTITIONERS: Final = ("murmur2_random", "consistent_random")
+"""librdkafka's names for the console's default partitioner, which hashes keys as Java clients do, and for its own."""
 
 
 @handles("GET", "/records/{topic}")
@@ -79,6 +79,7 @@ def _search(request: ApiRequest, reader: TopicReader) -> Iterator[dict[str, Any]
     wanted = Wanted(
         text=request.query.get("text", ""),
         conditions=parse_filter(request.query.get("where", "")),
+        since_ms=request.number("since", 0) or None,
         is_newest_first=request.query.get("order", "newest") == "newest",
         count=request.number("count", 50, least=1, most=_RECORDS_MAX),
         keeps_encoded=True,
@@ -101,14 +102,17 @@ def _pages(
 ) -> Iterator[dict[str, Any]]:
     from raylog.console.record_reader import decode_cursor, encode_cursor, pages
 
+    selected = _bounds(request, reader.partitions)
     if at := request.query.get("at"):
-        yield from pages(read, decode_cursor(at), wanted, reader.skip_gaps)
+        rest = {
+            number: (max(begin, selected[number][0]), min(end, selected[number][1]))
+            for number, (begin, end) in decode_cursor(at).items()
+            if number in selected
+        }
+        yield from pages(read, rest, wanted, reader.skip_gaps)
         return
     after = decode_cursor(request.query["after"]) if request.query.get("after") else {}
-    bounds = {
-        number: (max(begin, *after.get(number, (0,))), end)
-        for number, (begin, end) in _bounds(request, reader.partitions).items()
-    }
+    bounds = {number: (max(begin, *after.get(number, (0,))), end) for number, (begin, end) in selected.items()}
     end = encode_cursor({number: (end, end) for number, (_, end) in bounds.items()})
     yield {"read": 0, "total": 0, "records": [], "end": end}
     yield from pages(read, bounds, wanted, reader.skip_gaps)
@@ -185,9 +189,10 @@ def record(request: ApiRequest) -> Any:
     except ValueError:
         raise InvalidError("The partition and offset must be integers.") from None
     reader = _reader(request)
+    check_partition(request.names["topic"], partition, reader.partitions)
     if found := reader.read_one(partition, offset):
         decoder = RowDecoder(request.cluster, request.names["topic"], reader, _WHOLE_BYTES)
-        row = row_of(found, _WHOLE_BYTES, keeps_encoded=True)
+        row = row_of(found, _WHOLE_BYTES, headers_max=len(found.record.headers), keeps_encoded=True)
         _add_transaction_states(reader, [row])
         return decoder.decode(row)
     raise InvalidError(f"There is no record at offset {offset} of partition {partition}: it may have been deleted.")
@@ -211,7 +216,11 @@ def write(request: ApiRequest) -> Any:
     key, value = _content(request, "key"), _content(request, "value")
     deliveries: list[tuple[Any, Message]] = []
     producer = _with_partitioner(request).producer(
-        {"enable.idempotence": True, "message.timeout.ms": int(request.cluster.timeout_s * 1000)}
+        {
+            "enable.idempotence": True,
+            "message.timeout.ms": int(request.cluster.timeout_s * 1000),
+            "partitioner": _PARTITIONERS[0],
+        }
     )
     with request.cluster.errors(f"Topic '{topic}'"):
         producer.produce(
@@ -226,6 +235,8 @@ def write(request: ApiRequest) -> Any:
     if not deliveries:
         raise request.cluster.unavailable_error()
     ((error, message),) = deliveries
+    if error is not None and error.code() == KafkaError.INVALID_RECORD and key is None:
+        raise InvalidError(f"The topic '{topic}' rejected the record. A compacted topic needs a key: enter one.")
     if error is not None:
         raise request.cluster.translate_error(error, f"Topic '{topic}'") from KafkaException(error)
     return {"partition": message.partition(), "offset": message.offset()}

@@ -133,3 +133,50 @@ def test_a_search_skips_only_batches_without_schema_ids(encoded: Record) -> None
     assert records_in(0, encode_batch(plain), 0, 9, wanted.batch_filter(decoder))[0] == []
     found, _ = records_in(0, encode_batch([*plain, encoded]), 0, 9, wanted.batch_filter(decoder))
     assert len(wanted.select_matches(3, found, decoder).rows) == 1
+
+
+def selects(where: str, record: Record, decoder: SearchDecoder | None = None) -> bool:
+    return bool(Wanted(conditions=parse_filter(where)).select_matches(1, [Found(0, record)], decoder).rows)
+
+
+@pytest.mark.parametrize(
+    ("where", "selected", "others"),
+    [
+        ("{} = 1.10", b"1.10", [b"1.1", b"1.100", b'"1.1"']),
+        ("{} = 12e3", b"12e3", [b"12000", b"12E3"]),
+        ('{} = "12e3"', b"12e3", [b"12000"]),
+        ("{} != 1.10", b"1.1", [b"1.10"]),
+        ("{} = 0", b"0", [b"-0", b"0.0"]),
+        ("{} > 9", b"10", [b"8", b"x"]),
+        ("{} contains 2e", b"12e3", [b"12000"]),
+        ("{} = null", None, [b"null", b"[null]", b"", b"\xff"]),
+        ("{} != null", b"\xff", [None]),
+        ("{} != null", b"null", [None]),
+        ('{} = "null"', b"null", [None]),
+        ('{} = "true"', b"true", [b"false"]),
+        ('{} = "[1]"', b"[1]", [b"1"]),
+        ("{} contains red", b"\x1b[31mred", [b"\xffred"]),
+    ],
+)
+def test_keys_values_and_headers_without_a_schema_are_text(
+    where: str, selected: bytes | None, others: list[bytes | None]
+) -> None:
+    for data in (selected, *others):
+        for name in ("key", "value", ".headers.ver"):
+            record = Record(key=data, value=data, headers=(("ver", data),))
+            assert selects(where.format(name), record) == (data == selected), (name, data)
+
+
+def test_a_string_equals_only_the_same_text_unless_it_is_an_avro_decimal() -> None:
+    assert matches("ver = 1.10", b'{"ver": "1.10"}')
+    assert not matches("ver = 1.10", b'{"ver": "1.1"}')
+    assert matches("value = ann", b'"ann"')
+    string = SearchDecoder(lambda _: Resolved(AVRO, '"string"'))
+    assert selects("value = 1.1", Record(value=b"\0\0\0\0\1\x061.1"), string)
+    assert not selects("value = 1.10", Record(value=b"\0\0\0\0\1\x061.1"), string)
+    decimal = '{"type": "bytes", "logicalType": "decimal", "precision": 4, "scale": 2}'
+    assert selects("value = 1.1", Record(value=b"\0\0\0\0\1\x02\x6e"), SearchDecoder(lambda _: Resolved(AVRO, decimal)))
+
+
+def test_json_may_contain_an_unescaped_delete_character() -> None:
+    assert matches("id = 1", b'{"id": 1, "note": "\x7f"}')

@@ -117,6 +117,7 @@ def test_records_are_taken_from_whole_batches_within_the_bounds() -> None:
         (b"", {"text": "", "size": 0, "is_cut": False}),
         ("Grüße\n".encode(), {"text": "Grüße\n", "size": 8, "is_cut": False}),
         ("ééééé".encode(), {"text": "éééé", "size": 10, "is_cut": True}),
+        (b'"\x7f"', {"text": '"\x7f"', "size": 3, "is_cut": False}),
         (b"\x00\x01", {"hex": "0001", "size": 2, "is_cut": False}),
         (b"\xff" * 20, {"hex": "ff" * 9, "size": 20, "is_cut": True}),
         (b"a\x1b[31m", {"hex": "611b5b33316d", "size": 6, "is_cut": False}),
@@ -131,3 +132,37 @@ def test_a_row_can_be_json() -> None:
     row = json.loads(json.dumps(row_of(Found(3, record))))
     assert (row["partition"], row["offset"], row["key"]["hex"], row["value"]) == (3, 7, "ff", None)
     assert [name for name, _ in row["headers"]] == ["<b>", "none"]
+
+
+def is_found(text: str, data: bytes) -> bool:
+    wanted = Wanted(text=text)
+    found, _ = records_in(0, encode_batch([Record(value=data)]), 0, 1, wanted.batch_filter(None))
+    return bool(wanted.select_matches(1, found).rows)
+
+
+@pytest.mark.parametrize(
+    ("text", "data"),
+    [
+        ("東京", rb'{"city": "\u6771\u4eac"}'),
+        ("東京 tower", rb'"\u6771\u4EAC Tower"'),
+        ("😀", rb'"\ud800 \ud83d\ude00"'),
+        ("<b>", rb'"\u003cb\u003e"'),
+        ("a/b", rb'"a\/b"'),
+        ('say "hi"', rb'"say \"hi\""'),
+        ("C:\\new", rb'"C:\\new"'),
+        (r"\u6771", rb'"\u6771"'),
+        ("東", rb"\u6771".ljust(46)),  # its length is encoded as a backslash
+    ],
+)
+def test_a_search_sees_through_the_escapes_of_json(text: str, data: bytes) -> None:
+    assert is_found(text, data)
+    assert not is_found(f"{text}!", data)
+
+
+def test_an_escaped_backslash_begins_no_escape() -> None:
+    assert not is_found("東", rb'"\\u6771"')
+
+
+def test_a_time_range_omits_old_records_between_newer_ones() -> None:
+    shown = all_pages({0: [20, 1, 10, 9, 30]}, Wanted(since_ms=10, count=2))
+    assert [row["time"] for page in shown for row in page] == [30, 10, 20]

@@ -17,13 +17,19 @@ export async function show(view) {
   if (!view.path.length) return chooseTopic(view);
   const [topic] = view.path;
   const filters = Object.fromEntries(FILTERS.map((name) => [name, view.query.get(name) ?? ""]));
+  if (filters.offset) filters.order ||= "oldest";
   const records = new RecordList(view, to("records", topic), filters);
   const change = (values) => {
     Object.assign(filters, values);
     saveInUrl(filters);
     records.begin();
   };
-  const { partition, offset } = positionFilters(filters, change);
+  const cutDownload = h("p", { class: "trouble", role: "alert", hidden: true });
+  const { partition, offset } = positionFilters(filters, (values) => {
+    if (!values.offset) return change(values);
+    Object.assign(filters, values);
+    order.lastElementChild.click();  // only the oldest-first order starts at the offset
+  });
   const live = h("button", { type: "button", class: "live", "aria-pressed": "false", hidden: filters.order === "oldest",
     title: "Show records as they arrive", onclick: () => {
       records.follows = !records.follows;
@@ -31,11 +37,11 @@ export async function show(view) {
     } }, "Live");
   const order = segments("Order", [["newest", "Newest"], ["oldest", "Oldest"]], filters.order || "newest", (chosen) => {
     live.hidden = chosen === "oldest";
-    change({ order: chosen === "newest" ? "" : chosen });
+    change({ order: chosen === "newest" && !filters.offset ? "" : chosen });
   });
   view.show({ title: topic, above: link("/records", "Records"), beside: [
     h("a", { class: "button", href: to("topics", topic) }, "Topic"),
-    h("button", { type: "button", onclick: () => downloadResults(view, topic, filters) }, "Download results"),
+    h("button", { type: "button", onclick: () => downloadResults(view, topic, filters, cutDownload) }, "Download results"),
     h("button", { type: "button", class: "primary", onclick: async ({ currentTarget: button }) => {
       button.disabled = true;  // the dialog opens only once the subjects have been loaded
       await write(view, topic, () => records.begin()).catch((error) => view.signal.aborted || view.showError(error));
@@ -46,7 +52,7 @@ export async function show(view) {
   h("div", { class: "tools" }, search("Search keys, values and headers", filters.text, (text) => change({ text })),
     fieldFilter(filters, change), order,
     partition, offset, timeFilter(filters, change), live),
-  records.progress, records.element);
+  cutDownload, records.progress, records.element);
   records.begin();
   const partitions = await view.request("GET", to("records", topic, "partitions"));
   partition.append(...partitions.map((value) => h("option", { value }, `Partition ${value}`)));

@@ -10,7 +10,8 @@ const PAGE_RECORDS = 500;
 const RECORDS_DEFAULT = 10000;
 const RECORDS_MAX = 1000000;
 
-export async function downloadResults(view, topic, filters) {
+/** Show the dialog. If the file is incomplete, `notice` says so until the next download. */
+export async function downloadResults(view, topic, filters, notice) {
   const limit = h("input", { type: "number", required: true, min: 1, max: RECORDS_MAX, value: RECORDS_DEFAULT });
   const progress = h("p", { class: "soft", role: "status", hidden: true });
   const closed = new AbortController();
@@ -24,7 +25,10 @@ export async function downloadResults(view, topic, filters) {
   closed.abort();
   if (!found) return;
   save(`${topic}.jsonl`, found.blobs);
-  note(`Downloaded ${counted(found.count, "record")}${found.isCut ? ", which is the maximum. More may match." : ""}`);
+  const downloaded = `Downloaded ${counted(found.count, "record")}`;
+  notice.hidden = !found.isCut;
+  fill(notice, found.isCut && `${downloaded}, which is the maximum. More may match. Raise the maximum, or narrow the search.`);
+  if (!found.isCut) note(downloaded);
 }
 
 /** Read pages of results up to `limit` records. Keep them as blobs, which the browser can move to disk. */

@@ -9,7 +9,6 @@ import { recordRow, showTransaction } from "./row.js";
 const PROGRESS_DELAY_MS = 400;
 const FOLLOW_EVERY_S = 1.5;
 const TRANSACTIONS_EVERY_S = 3;
-const FOLLOWED_MAX = 200;
 const ROWS_MAX = 500;
 
 export class RecordList {
@@ -19,6 +18,7 @@ export class RecordList {
   #below = h("div", { class: "row below" });
   #undecoded = h("p", { class: "undecoded", role: "status", hidden: true });
   #reading = null;
+  #isReading = false;
   /** The partitions' end offsets at the last read. Live tailing resumes from here. */
   #end = "";
 
@@ -47,6 +47,7 @@ export class RecordList {
   async #read(at) {
     this.#reading?.abort();
     const own = (this.#reading = new AbortController());
+    this.#isReading = true;
     const begun = performance.now();
     let next = null;
     let hasFailed = false;
@@ -65,6 +66,8 @@ export class RecordList {
       hasFailed = error.name !== "AbortError";
       if (hasFailed) this.view.showError(error);
     }
+    if (own !== this.#reading) return;
+    this.#isReading = false;
     this.progress.hidden = true;
     fill(this.#below, own.signal.aborted ? h("p", { class: "soft" }, "Stopped.") : !hasFailed && this.#more(next));
   }
@@ -105,19 +108,33 @@ export class RecordList {
     rows.forEach((row, index) => states[index] !== "open" && showTransaction(row, states[index]));
   }
 
+  /** Add new records at the top. The list never has a gap: rows that leave it are reached with the button below. */
   async #follow() {
-    if (!this.follows || this.filters.order === "oldest" || !this.#end || !this.progress.hidden) return;
+    if (!this.follows || this.filters.order === "oldest" || !this.#end || this.#isReading) return;
     const reading = this.#reading;
     const came = [];
     let end = this.#end;
-    for await (const part of this.#records({ ...this.filters, count: FOLLOWED_MAX, after: this.#end })) {
+    let hasMore = false;
+    for await (const part of this.#records({ ...this.filters, count: ROWS_MAX, after: this.#end })) {
       came.push(...part.rows);
       end = part.end ?? end;
+      hasMore = Boolean(part.next);
     }
     if (reading !== this.#reading) return;  // a newer query has replaced this one
     this.#end = end;
+    if (!came.length) return;
+    if (!this.#rows.childElementCount && !reading.signal.aborted) fill(this.#below);
     came.forEach((row) => row.classList.add("new"));
     this.#rows.prepend(...came);
-    while (this.#rows.childElementCount > ROWS_MAX) this.#rows.lastElementChild.remove();
+    const dropped = [...this.#rows.children].slice(ROWS_MAX);
+    dropped.forEach((row) => row.remove());
+    if (hasMore || dropped.length) fill(this.#below, this.#more(this.#cursorBelowRows()));
+  }
+
+  /** Return the cursor of everything that is older than the displayed rows. */
+  #cursorBelowRows() {
+    const ends = new Map(this.#end.split(",").map((range) => range.split(/:\d+-/)));
+    for (const row of this.#rows.children) ends.set(...row.dataset.place.split(":"));
+    return [...ends].map(([partition, end]) => `${partition}:0-${end}`).join();
   }
 }

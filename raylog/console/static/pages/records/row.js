@@ -22,7 +22,7 @@ export function recordRow(view, path, record) {
     if (!element.open || body.childElementCount) return;
     fill(body, h("p", { class: "soft" }, "Loading…"));
     try {
-      const isCut = [record.key, record.value, ...record.headers.map(([, value]) => value)]
+      const isCut = record.has_more_headers || [record.key, record.value, ...record.headers.map(([, value]) => value)]
         .some((content) => content?.is_cut || content?.decoded?.is_cut);
       fill(body, all(isCut ? await view.request("GET", `${path}/${record.partition}/${record.offset}`) : record));
     } catch (error) {

@@ -7,8 +7,8 @@ import { SCHEMA_TYPES } from "../../lib/schemas.js";
 
 /** The hash of each of librdkafka's partitioners, without the suffix "_random", and the clients that share it. */
 const HASHES = new Map([
-  ["consistent", "CRC32 hash of the key, as in librdkafka and raylog produce"],
-  ["murmur2", "Murmur2 hash of the key, as in Java and write_topic"],
+  ["consistent", "CRC32 hash of the key, as in librdkafka"],
+  ["murmur2", "Murmur2 hash of the key, as in Java and Raylog"],
   ["fnv1a", "FNV-1a hash of the key, as in Sarama"],
   ["random", "Random, whatever the key"],
 ]);
@@ -23,12 +23,12 @@ export async function write(view, topic, written) {
   const valueSchema = schemaChoice(view, topic, "value", known);
   const key = h("input", { placeholder: "none", spellcheck: "false", autocomplete: "off" });
   const value = h("textarea", { rows: 8, spellcheck: "false" });
-  const headers = h("textarea", { rows: 2, placeholder: "name=value, one per line", spellcheck: "false" });
+  const headers = h("textarea", { rows: 2, placeholder: "name=value or name: value, one per line", spellcheck: "false" });
   const isDeletion = h("input", { type: "checkbox", onchange: () => (value.disabled = isDeletion.checked) });
   const record = () => ({
     key: key.value ? keySchema.content(key.value) : null,
     value: isDeletion.checked ? null : valueSchema.content(value.value),
-    headers: headers.value.split("\n").filter(Boolean).map(pair),
+    headers: headers.value.split("\n").filter((line) => line.trim()).map(pair),
     ...placement.fields(),
   });
   const done = await dialog({ title: "Produce a record", action: "Produce",
@@ -85,7 +85,9 @@ function schemaChoice(view, topic, part, known) {
   };
 }
 
+/** Split a header line at its first "=" or ": ". A colon without a space separates only if the line has neither. */
 function pair(line) {
-  const [name, ...value] = line.split("=");
-  return [name, value.join("=")];
+  const found = /^\s*([^=\s].*?)(?:\s+=\s*|=|\s*:\s+)(.*)$/s.exec(line) ?? /^\s*([^:=\s][^:]*):(.*)$/s.exec(line);
+  if (!found) throw new Error(`The header line '${line}' needs a name and a value: write name=value, or name= for an empty value.`);
+  return found.slice(1);
 }
