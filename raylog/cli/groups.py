@@ -9,7 +9,7 @@ import typer
 from raylog.cli.options import TIME_HELP, Json, Yes, confirm, on_cluster, settings_to_change
 from raylog.cli.output import note, print_json, print_rows, print_settings, print_table, progress
 from raylog.client.cluster import Cluster
-from raylog.client.group_moves import move, overshoot_warning, planned_moves
+from raylog.client.group_moves import move, planned_moves
 from raylog.client.group_settings import alter_group_settings, group_settings
 from raylog.client.groups import Group, by_name, delete_groups, description, group_listing, no_group, rows_of
 from raylog.client.redrive import ROUNDS_MAX
@@ -144,7 +144,8 @@ def reset_offsets(
         typer.Option(
             metavar="WHERE",
             help="Where the group resumes consuming: earliest, latest, an offset or a time. A number is always an "
-            f"offset. Either this option or --by is required. {TIME_HELP}",
+            "offset, and is refused if it is beyond the end of every selected partition. Either this option or --by is "
+            f"required. {TIME_HELP}",
         ),
     ] = None,
     by: Annotated[
@@ -190,8 +191,6 @@ def reset_offsets(
         raise InvalidError(f"The group '{name}' has no committed offsets: specify topics with --topic.")
     if not dry_run:
         move(cluster, group, planned)
-    if warning := overshoot_warning(to, planned):
-        note(f"Warning: {warning}")
     if json:
         return print_json([{**row, "done": not dry_run} for row in planned])
     print_rows(planned, title="would move" if dry_run else "moved")

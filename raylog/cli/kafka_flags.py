@@ -83,7 +83,7 @@ EQUIVALENTS: Final[dict[str, dict[str, str]]] = {
         ),
         "--max-messages": "use --max N",
         "--timeout-ms": "use --idle with a unit, such as --idle 5000ms",
-        "--isolation-level": "use --read-committed, or nothing for read_uncommitted",
+        "--isolation-level": "use --read-committed, which is the default, or --read-uncommitted",
         **dict.fromkeys(("--formatter", "--formatter-property"), "use --format or --json"),
     },
     "produce": {

@@ -5,9 +5,8 @@ from typing import Any
 
 from raylog.client.cluster import Cluster
 from raylog.client.groups import SHARE, Group, move_share_group, positions_of
-from raylog.client.offsets import begin_and_end, list_offsets, partitions_of
-from raylog.client.times import EXAMPLES, LOCAL, parse_time_ms, time_resembling
-from raylog.doctor.findings import count
+from raylog.client.offsets import begin_and_end, check_offset, list_offsets, partitions_of
+from raylog.client.times import EXAMPLES, LOCAL, parse_time_ms
 from raylog.model.errors import InvalidError
 from raylog.model.runtime.clock import SystemClock
 
@@ -18,7 +17,7 @@ def planned_moves(
     """Plan a reset of a group's offsets, either to the position ``to`` or shifted by ``by``. Nothing is committed.
 
     Returns a row per partition with the current offset (``before``) and the new one (``after``). The new offset is
-    clamped to the partition's start and end.
+    clamped to the partition's start and end, but an offset beyond the end of every partition is refused.
 
     ``topics`` holds ``TOPIC`` or ``TOPIC:PARTITION`` strings. If it is empty, the plan covers all partitions with
     committed offsets. Raises InvalidError.
@@ -40,6 +39,7 @@ def planned_moves(
     elif to == "latest":
         wanted = {place: bounds[place][1] for place in places}
     elif to is not None and to.isdecimal():
+        check_offset(int(to), bounds)
         wanted = {place: int(to) for place in places}
     else:
         found = list_offsets(cluster, places, _time_ms(to or ""))
@@ -53,19 +53,6 @@ def planned_moves(
         }
         for place, (begin, end) in bounds.items()
     ]
-
-
-def overshoot_warning(to: str | None, planned: list[dict[str, Any]]) -> str | None:
-    """Return a warning if ``to`` is an offset beyond a partition's end, so that the plan skips its whole backlog."""
-    if to is None or not to.isdecimal():
-        return None
-    if not (beyond := sum(row["after"] < int(to) for row in planned)):
-        return None
-    warning = (
-        f"The offset {to} is beyond the end of {count(beyond, 'partition')}, so the group skips all records there."
-    )
-    time = time_resembling(int(to))
-    return warning if time is None else f"{warning} If you meant a Unix time, reset the group to {time} instead."
 
 
 def _time_ms(text: str) -> int:

@@ -5,7 +5,7 @@ denies. This one has the same ``assign``, ``consume`` and ``close`` methods, and
 """
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from functools import cached_property
 from itertools import islice
@@ -76,22 +76,12 @@ class FetchedMessage:
 class GrouplessConsumer:
     """Reads one topic from the assigned offsets, and commits nothing."""
 
-    def __init__(
-        self,
-        cluster: Cluster,
-        topic: str,
-        *,
-        read_committed: bool,
-        resets_to_earliest: bool,
-        on_fetch: Callable[[int, Fetched], object] | None = None,
-    ) -> None:
-        """``resets_to_earliest`` says where to resume if an offset has been deleted. ``on_fetch`` is called with each
-        partition's number and batches, before their records are returned."""
+    def __init__(self, cluster: Cluster, topic: str, *, read_committed: bool, resets_to_earliest: bool) -> None:
+        """``resets_to_earliest`` says where to resume if an offset has been deleted."""
         self._cluster = cluster
         self._topic = topic
         self._fetcher = TopicFetcher(cluster, topic, read_committed=read_committed)
         self._reset_to = EARLIEST if resets_to_earliest else LATEST
-        self._on_fetch = on_fetch
         self._offsets: dict[int, int] = {}
         self._waiting: deque[Iterator[FetchedMessage]] = deque()
         self._is_caught_up = False
@@ -127,8 +117,6 @@ class GrouplessConsumer:
             if fetched.headers:
                 # The partition moves to the back, because a broker fills a response in the order of the request.
                 self._offsets[number] = max(self._offsets.pop(number), fetched.headers[-1].last_offset + 1)
-                if self._on_fetch is not None:
-                    self._on_fetch(number, fetched)
             self._waiting.append(self._messages(number, fetched, begin, self._offsets[number]))
 
     def _messages(self, number: int, fetched: Fetched, begin: int, end: int) -> Iterator[FetchedMessage]:

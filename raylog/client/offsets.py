@@ -1,10 +1,11 @@
 """Queries the offsets and sizes of partitions in bulk."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from raylog.client.cluster import Cluster, no_topic, raise_first
 from raylog.client.connection import ask
+from raylog.client.times import time_resembling
 from raylog.model.errors import InvalidError, RaylogError, RetryError
 
 if TYPE_CHECKING:
@@ -106,6 +107,22 @@ def begin_and_end(
     begins = list_offsets(cluster, places, EARLIEST, only_known=only_known, read_committed=read_committed)
     ends = list_offsets(cluster, begins, LATEST, only_known=only_known, read_committed=read_committed)
     return {place: (begins[place], ends[place]) for place in places if place in ends}
+
+
+def check_offset(offset: int, bounds: Mapping[Partition, tuple[int, int]], *, time_option: str = "") -> None:
+    """Raise InvalidError if an offset that the user has typed is beyond the end of every partition in ``bounds``.
+
+    Such a number is often a time. ``time_option`` is the option that takes times, if they have their own.
+    """
+    if offset <= (highest := max(end for _, end in bounds.values())):
+        return
+    remedy = "For the end, specify 'latest'."
+    if time := time_resembling(offset):
+        remedy = f"If you meant a time, specify {f'{time_option} {time}'.lstrip()}. {remedy}"
+    raise InvalidError(
+        f"The offset {offset} is beyond the end of every selected partition: the highest end offset is {highest}. "
+        f"{remedy}"
+    )
 
 
 def stored_sizes(cluster: Cluster, metadata: ClusterMetadata) -> dict[Partition, int]:

@@ -1,7 +1,8 @@
 """Parses the points in time that commands, the console and ``raylog.data`` accept."""
 
 import re
-from datetime import UTC, datetime, timedelta, tzinfo
+from contextlib import suppress
+from datetime import UTC, date, datetime, timedelta, tzinfo
 from typing import Final
 
 from raylog.model.settings.group_config import duration_of
@@ -44,7 +45,11 @@ def parse_absolute_time_ms(text: str, *, default_zone: tzinfo | None) -> int | N
 
 
 def time_resembling(offset: int) -> str | None:
-    """Return the ISO 8601 time that a supposed offset stands for in Unix milliseconds or seconds, if it may be one."""
+    """Return the ISO 8601 time that a supposed offset may stand for: as Unix milliseconds or seconds, or as a date
+    such as 20261126."""
+    if 2000_01_01 <= offset <= 2099_12_31:
+        with suppress(ValueError):
+            return date.fromisoformat(str(offset)).isoformat()
     for ms in (offset, offset * 1000):
         if 10**12 <= ms < 10**13:
             time = _EPOCH + ms * _MILLISECOND

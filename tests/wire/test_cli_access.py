@@ -63,7 +63,7 @@ def test_read_on_the_topic_is_enough_without_a_group(cluster, cli):
         assert "The audit log is protected" in cli(line, fails=True).err
 
 
-def test_aborted_and_undecided_records_are_reported(cluster, cli):
+def test_only_committed_records_are_printed_by_default(cluster, cli):
     cli("topics create mixed --partitions 1")
     producer = transactional(cluster.bootstrap, **LOGIN, **{"sasl.username": "root", "sasl.password": PASSWORD})
     for values, end in ((b"aaa", producer.abort_transaction), (b"cc", producer.commit_transaction), (b"o", None)):
@@ -74,16 +74,14 @@ def test_aborted_and_undecided_records_are_reported(cluster, cli):
         if end is not None:
             end(PATIENCE_S)
 
-    everything = cli("consume mixed --from-beginning --exit --format %s")
-    assert everything == (
-        "aaacco",
-        "Of the 6 printed records, 3 belong to aborted transactions and 1 belongs to a transaction that is still open. "
-        "Add --read-committed to print only committed records.\n",
-    )
-    assert cli("consume mixed --from-beginning --group g --max 6 --format %s") == everything
-    assert "Of the 1 printed record, 1 belongs to an aborted transaction." in cli("consume mixed --offset 1 -n 1").err
-    assert cli("consume mixed --offset 3 -n 2") == ("c\nc\n", "")
-    assert cli("consume mixed --from-beginning --exit --read-committed") == ("c\nc\n", "")
+    assert cli("consume mixed --offset 1 -n 2") == ("c\nc\n", "")
+    for options in ("", "--read-committed -X isolation.level=read_uncommitted"):
+        out, err = cli(f"consume mixed --exit --format %s {options}")
+        assert out == "cc"
+        assert "read only up to offset 7, because a transaction is still open" in err
+        assert cli(f"consume mixed --from-beginning --group g{len(options)} --max 2 --format %s {options}").out == "cc"
+    for options in ("--read-uncommitted", "-X isolation.level=read_uncommitted"):
+        assert cli(f"consume mixed --exit --format %s {options}") == ("aaacco", "")
 
 
 def test_a_groups_settings_are_shown_and_changed(cli):

@@ -43,19 +43,22 @@ def topic(kafka, new_topic):
     return name
 
 
-def test_a_reset_to_a_unix_time_warns_and_names_the_time(cli, topic):
+def test_a_reset_to_a_unix_time_is_refused_and_names_the_time(cli, topic):
     def reset(to):
         out, err = cli(f"groups reset-offsets of-{topic} -t {topic}:0 --json --to {to}")
         return json.loads(out)[0]["after"], err
 
-    for to in ("1700000000000", "1700000000", "1700000000000 --dry-run"):
-        after, warning = reset(to)
-        assert after == 3
-        assert f"The offset {to.split()[0]} is beyond the end of 1 partition" in warning
-        assert "reset the group to 2023-11-14T22:13:20Z" in warning
     assert reset("2023-11-14T22:13:20Z") == (1, "")
-    assert reset("3") == (3, "")
-    assert reset("4")[1].endswith("so the group skips all records there.\n")
+    for to, remedy in {
+        "1700000000000": "specify 2023-11-14T22:13:20Z.",
+        "1700000000": "specify 2023-11-14T22:13:20Z.",
+        "1700000000000 --dry-run": "specify 2023-11-14T22:13:20Z.",
+        "20231114": "specify 2023-11-14.",
+        "4": "the highest end offset is 3. For the end, specify 'latest'.",
+    }.items():
+        assert remedy in cli(f"groups reset-offsets of-{topic} -t {topic} --to {to}", code=1).err
+    moved = json.loads(cli(f"groups reset-offsets of-{topic} -t {topic} --json --to 3").out)
+    assert [(row["before"], row["after"]) for row in moved] == [(1, 3), (None, 1)]
 
 
 @pytest.mark.long
@@ -67,10 +70,12 @@ def test_consuming_starts_at_a_time_or_a_named_offset(cli, topic):
         "--start PT1H": "",
         "--offset earliest": "a b c old",
         "--offset latest": "",
+        "--offset 2": "c",
+        "": "a b c old",
     }.items():
         out, err = cli(f"consume {topic} --exit {start}")
         assert (sorted(out.split()), err) == (values.split(), ""), start
-    assert "use --start 2023-11-14T22:13:20.001Z" in cli(f"consume {topic} --exit --offset 1700000000001").err
+    assert "--start 2023-11-14T22:13:20.001Z" in cli(f"consume {topic} --offset 1700000000001", code=1).err
     assert "--start is in the future" in cli(f"consume {topic} --exit --start 2099-01-01").err
     assert "No record has arrived for 0.2 s" in cli(f"consume {topic} --idle 200ms").err
 

@@ -1,8 +1,7 @@
 """``raylog consume``: prints records to standard output, using a kcat-style format string or one JSON object per line.
 
 Without a consumer group, the options determine the start offsets and nothing is committed. With a group, an offset is
-committed only after its record has been printed. Records of aborted and open transactions are printed too, unless the
-user asks for committed records, and their number is reported on standard error.
+committed only after its record has been printed.
 """
 
 import re
@@ -17,12 +16,10 @@ import typer
 
 from raylog.cli.options import TIME_HELP, on_cluster, seconds_option, time_of
 from raylog.cli.output import note, visible
-from raylog.cli.records.uncommitted_report import UncommittedReport
 from raylog.client.cluster import Cluster, check_partition, is_transient_error, or_raise
 from raylog.client.decoding import Decoded, Part, RecordDecoder
-from raylog.client.offsets import begin_and_end, list_offsets
+from raylog.client.offsets import begin_and_end, check_offset, list_offsets
 from raylog.client.record_json import content_fields, encode_line
-from raylog.client.times import time_resembling
 from raylog.model.errors import InvalidError, RaylogError
 from raylog.model.runtime.clock import SystemClock
 
@@ -60,7 +57,8 @@ FORMAT_HELP = (
     r"%s value, %k key, %t topic, %p partition, %o offset, %T timestamp in ms, %h headers, %S and %K value and key "
     r"lengths, %% a percent sign; \n, \t, \0 as usual."
 )
-_NAMED_OFFSETS = {"earliest": 0, "latest": 2**63 - 1}
+_LATEST = 2**63 - 1
+_NAMED_OFFSETS = {"earliest": 0, "latest": _LATEST}
 _POLL_S = 0.1
 _POLL_RECORDS = 1000
 
@@ -156,7 +154,8 @@ def consume(
             parser=_offset,
             metavar="N",
             help="Start at this offset in each partition, or at 'earliest' or 'latest'. A negative value counts back "
-            "from the end: -10 starts 10 offsets before it. By default, only new records are printed.",
+            "from the end: -10 starts 10 offsets before it. An offset beyond the end of every selected partition is "
+            "refused.",
         ),
     ] = None,
     start: Annotated[
@@ -193,8 +192,8 @@ def consume(
             "--exit",
             "-e",
             help="Exit at the end offsets that the partitions had when the command started, instead of waiting for "
-            "new records. Combine it with --from-beginning, --offset or --start, or nothing is printed. Not allowed "
-            "with --group.",
+            "new records. Reading starts at the beginning, unless --offset or --start is given. Not allowed with "
+            "--group.",
         ),
     ] = False,
     idle: Annotated[
@@ -204,14 +203,14 @@ def consume(
         ),
     ] = None,
     read_committed: Annotated[
-        bool,
+        bool | None,
         typer.Option(
-            "--read-committed",
-            help="Skip records of aborted transactions, and wait for open transactions to end "
-            "(isolation.level=read_committed). By default, uncommitted records are printed too, and their number is "
-            "reported on standard error at the end.",
+            "--read-committed/--read-uncommitted",
+            help="Skip the records of aborted transactions, and read no further than a partition's first open "
+            "transaction. --read-uncommitted prints the records of both.",
+            show_default="the client property isolation.level, or else --read-committed",
         ),
-    ] = False,
+    ] = None,
     output_format: Annotated[
         str,
         typer.Option(
@@ -236,7 +235,7 @@ def consume(
         ),
     ] = False,
 ) -> None:
-    """Print a topic's records as they arrive.
+    """Print a topic's committed records as they arrive.
 
     By default, starts at the end of each partition and runs until Ctrl-C. On a terminal, control and direction
     characters in records appear as escapes. A pipe or a file receives them unchanged.
@@ -250,6 +249,7 @@ def consume(
         raise InvalidError("--from-beginning and --offset are mutually exclusive: choose one.")
     if start is not None and (group is not None or from_beginning or offset is not None):
         raise InvalidError("--start cannot be combined with --group, --from-beginning or --offset: choose one.")
+    from_beginning = from_beginning or (exit_at_end and offset is None and start is None)
     start_ms = None if start is None else time_of(start, "--start")
     if start_ms is not None and start_ms > SystemClock().wall_ms():
         note("Warning: --start is in the future, so reading probably starts at the end. Check its date and time zone.")
@@ -262,45 +262,38 @@ def consume(
         render: Callable[[Message], bytes] = partial(json_line, decoder=decoder)
     else:
         render = RecordFormat(output_format, decoder, for_terminal=sys.stdout.isatty()).render
-    level = "read_committed" if read_committed else "read_uncommitted"
-    level = cluster.properties.get("isolation.level", level).lower()
-    with ExitStack() as stack:
-        report = None if level == "read_committed" else stack.enter_context(closing(UncommittedReport(cluster, topic)))
-        with suppress(KeyboardInterrupt):  # Ctrl-C is the normal way to stop a consumer.
-            # A temporary copy of the cluster disconnects its admin client before consuming starts.
-            numbers = replace(cluster).metadata(topic).topics[topic].partitions
-            if group is not None:
-                member = stack.enter_context(closing(_librdkafka_consumer(cluster, group, level, from_beginning)))
-                reading = ConsumeSession(cluster, member, topic, member=member, report=report, decoder=decoder)
-                with cluster.errors():
-                    member.subscribe([topic], on_assign=reading.assigned)
-            else:
-                for number in partition or ():
-                    check_partition(topic, number, numbers)
-                consumer = stack.enter_context(closing(_groupless(cluster, topic, level, from_beginning, report)))
-                reading = ConsumeSession(cluster, consumer, topic, member=None, report=report, decoder=decoder)
-                reading.assign(
-                    sorted(set(partition or numbers)), 0 if from_beginning else offset, start_ms, exit_at_end
-                )
-            reading.run(render, max_records, idle)
-        if report is not None:
-            sys.stdout.buffer.flush()
-            report.finish()
+    level = _isolation_level(cluster, read_committed)
+    cluster = replace(cluster, properties={**cluster.properties, "isolation.level": level})
+    with ExitStack() as stack, suppress(KeyboardInterrupt):  # Ctrl-C is the normal way to stop a consumer.
+        # A temporary copy of the cluster disconnects its admin client before consuming starts.
+        numbers = replace(cluster).metadata(topic).topics[topic].partitions
+        if group is not None:
+            member = stack.enter_context(closing(_librdkafka_consumer(cluster, group, level, from_beginning)))
+            reading = ConsumeSession(cluster, member, topic, member=member, decoder=decoder)
+            with cluster.errors():
+                member.subscribe([topic], on_assign=reading.assigned)
+        else:
+            for number in partition or ():
+                check_partition(topic, number, numbers)
+            consumer = stack.enter_context(closing(_groupless(cluster, topic, level, from_beginning)))
+            reading = ConsumeSession(cluster, consumer, topic, member=None, decoder=decoder)
+            reading.assign(sorted(set(partition or numbers)), 0 if from_beginning else offset, start_ms, exit_at_end)
+        reading.run(render, max_records, idle)
 
 
-def _groupless(
-    cluster: Cluster, topic: str, level: str, from_beginning: bool, report: UncommittedReport | None
-) -> Consumer | GrouplessConsumer:
+def _isolation_level(cluster: Cluster, read_committed: bool | None) -> str:
+    if read_committed is None:
+        return cluster.properties.get("isolation.level", "read_committed").lower()
+    return "read_committed" if read_committed else "read_uncommitted"
+
+
+def _groupless(cluster: Cluster, topic: str, level: str, from_beginning: bool) -> Consumer | GrouplessConsumer:
     from raylog.client.groupless_consumer import GrouplessConsumer
 
     if cluster.client.needs_librdkafka:
         return _librdkafka_consumer(cluster, None, level, from_beginning)
     return GrouplessConsumer(
-        cluster,
-        topic,
-        read_committed=level == "read_committed",
-        resets_to_earliest=from_beginning,
-        on_fetch=None if report is None else report.scan,
+        cluster, topic, read_committed=level != "read_uncommitted", resets_to_earliest=from_beginning
     )
 
 
@@ -333,7 +326,6 @@ class ConsumeSession:
         topic: str,
         *,
         member: Consumer | None,
-        report: UncommittedReport | None,
         decoder: RecordDecoder | None = None,
     ) -> None:
         self._decoder = decoder
@@ -342,7 +334,6 @@ class ConsumeSession:
         self._topic = topic
         self._member = member
         """The consumer, if it is a member of a group."""
-        self._report = report
         self._clock = SystemClock()
         # While a member waits for its first assignment it is not idle.
         self._idle_since = None if member is not None else self._clock.monotonic()
@@ -359,8 +350,8 @@ class ConsumeSession:
         cluster = replace(self._cluster)
         bounds = begin_and_end(cluster, [(self._topic, number) for number in numbers])
         at_time = {} if start_ms is None else list_offsets(cluster, bounds, start_ms)
-        if offset is not None and all(end < offset for _, end in bounds.values()) and (time := time_resembling(offset)):
-            note(f"Warning: The offset {offset} is beyond the end. If you meant a Unix time, use --start {time}.")
+        if offset is not None and offset != _LATEST:
+            check_offset(offset, bounds, time_option="--start")
         for (_, number), (begin, end) in bounds.items():
             if offset is not None:
                 start = min(max(offset if offset >= 0 else end + offset, begin), end)
@@ -392,16 +383,12 @@ class ConsumeSession:
                 sys.stdout.buffer.write(render(message))
                 number, offset = message.partition() or 0, message.offset() or 0
                 following[number] = offset + 1
-                if self._report is not None:
-                    self._report.printed(number, offset)
                 if left is not None:
                     left -= 1
             if following:
                 self._idle_since = self._clock.monotonic()
                 sys.stdout.buffer.flush()
                 self._store(following)
-                if self._report is not None:
-                    self._report.catch_up()
             elif idle_s is not None and self._idle_s() >= idle_s:
                 note(f"No record has arrived for {idle_s:g} s.")
                 return
@@ -426,8 +413,11 @@ class ConsumeSession:
                 self._ends.pop(number, None)
             return offset < end  # A newer record may follow a final transaction marker or gap.
         if error.code() == KafkaError._PARTITION_EOF:
-            if self._ends is not None:
-                self._ends.pop(number, None)
+            if self._ends is not None and offset < self._ends.pop(number, offset):
+                note(
+                    f"Partition {number} was read only up to offset {offset}, because a transaction is still open: "
+                    "try again when it has ended, or add --read-uncommitted."
+                )
             return False
         if error.code() in (KafkaError._ALL_BROKERS_DOWN, KafkaError._TRANSPORT) or is_transient_error(error):
             return False  # librdkafka retries automatically.
