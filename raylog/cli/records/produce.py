@@ -102,8 +102,8 @@ def produce(
     The topic must exist, unless the cluster creates topics automatically. With --key-separator, blank lines are
     skipped, and every other line must contain the separator. A --file is checked for this before any record is written.
 
-    Keys are assigned to partitions by librdkafka's CRC32 hash. Java clients and raylog.data use murmur2, so they may
-    write the same key to a different partition. To match them, pass '-X partitioner=murmur2_random'.
+    Keys are assigned to partitions by their murmur2 hash, as in Java clients and raylog.data. For a topic whose other
+    producers use librdkafka's default hash, pass '-X partitioner=consistent_random'.
     """
     input_format = InputFormat(key, key_separator, whole=whole, record_bytes_max=_record_bytes_max(cluster))
     # Each header is parsed separately, because a record may have several with the same name.
@@ -118,6 +118,7 @@ def produce(
             "enable.idempotence": True,
             "compression.type": compression,
             "linger.ms": 20,
+            "partitioner": "murmur2_random",
             "message.timeout.ms": int(timeout * 1000),
         }
     )

@@ -1,17 +1,20 @@
 """Splits the input of ``raylog produce`` into records."""
 
-import tempfile
-from collections.abc import Iterator
+import codecs
+from collections.abc import Iterable, Iterator
 from functools import partial
-from io import TextIOWrapper
+from itertools import chain
 from typing import BinaryIO, Final, NamedTuple
 
 from raylog.doctor.findings import count
 from raylog.model.errors import InvalidError
-from raylog.model.text.text_files import without_mark
 
 _FRAMING_BYTES: Final = 8
 """More than a line's byte-order mark and terminator, which are not part of its record."""
+_OTHER_MARKS: Final = {
+    "UTF-32": (codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE),  # first, because one begins with a mark of UTF-16
+    "UTF-16": (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE),
+}
 _RAISE_LIMIT: Final = "set -X message.max.bytes=BYTES"
 
 
@@ -108,45 +111,44 @@ def _lines(source: BinaryIO, bytes_max: int) -> Iterator[tuple[bytes, int]]:
     Lines end in LF or CRLF, or in CR if the input has no LF at all.
     """
     beginning = source.readline(bytes_max)
-    first = without_mark(beginning, "The input")
+    first = _without_mark(beginning)
     if first.endswith(b"\n"):
-        yield _without_end(first), len(first)
-        for number, line in enumerate(iter(partial(source.readline, bytes_max), b""), start=2):
-            if len(line) == bytes_max:
-                raise too_large(number)
-            yield _without_end(line), len(line)
+        lines: Iterable[bytes] = chain([first], iter(partial(source.readline, bytes_max), b""))
     elif len(beginning) < bytes_max:
-        yield from ((text, len(text) + 1) for text in first.splitlines())
+        lines = first.replace(b"\r", b"\n").splitlines(keepends=True)
+    elif b"\r" in first:
+        lines = _lines_with_cr(first, source, bytes_max)
     else:
-        yield from _long_input_with_cr(first, source, bytes_max)
+        raise too_large(1)
+    for number, line in enumerate(lines, start=1):
+        if len(line) >= bytes_max:
+            raise too_large(number)
+        yield _without_end(line), len(line)
 
 
-def _long_input_with_cr(chunk: bytes, source: BinaryIO, bytes_max: int) -> Iterator[tuple[bytes, int]]:
-    """Split an input at CR, given a first ``chunk`` without LF.
+def _lines_with_cr(rest: bytes, source: BinaryIO, bytes_max: int) -> Iterator[bytes]:
+    """Split a long file at CR, given the ``rest`` that has already been read. A later LF would make all of it one
+    oversized line, of which no part may be produced, so the file is searched for one first."""
+    chunks = partial(source.read, bytes_max)
+    start = source.tell() if source.seekable() else None
+    if start is None or any(b"\n" in chunk for chunk in iter(chunks, b"")):
+        raise LineError(1, "is too large for a record", f"convert CR line endings to LF, or {_RAISE_LIMIT}")
+    source.seek(start)
+    for chunk in chain([b""], iter(chunks, b"")):
+        *lines, rest = (rest + chunk).split(b"\r")
+        yield from (line + b"\n" for line in lines)
+        if len(rest) >= bytes_max:
+            break
+    if rest:
+        yield rest
 
-    A later LF would make all of it one oversized line, of which no part may be produced. The input therefore waits in a
-    temporary file until its end has been read.
-    """
-    ended_lines = 0
-    try:
-        with tempfile.TemporaryFile() as copy:
-            while chunk:
-                following = source.read(bytes_max)
-                if b"\n" in chunk or b"\n" in following:
-                    raise too_large(1)
-                if following and b"\r" not in chunk:
-                    raise too_large(ended_lines + 1)
-                ended_lines += chunk.count(b"\r")
-                copy.write(chunk)
-                chunk = following
-            copy.seek(0)
-            with TextIOWrapper(copy, encoding="latin-1", newline="\r") as lines:
-                yield from ((line.removesuffix("\r").encode("latin-1"), len(line)) for line in lines)
-    except OSError as error:
-        raise InvalidError(
-            f"The input has no line feeds, and cannot be copied to a temporary file ({error.strerror}): convert its "
-            "line endings to LF."
-        ) from error
+
+def _without_mark(beginning: bytes) -> bytes:
+    """Strip UTF-8's byte-order mark. Raises InvalidError for an encoding whose lines cannot be split as bytes."""
+    for encoding, marks in _OTHER_MARKS.items():
+        if beginning.startswith(marks):
+            raise InvalidError(f"The input is saved in {encoding}: save it as UTF-8.")
+    return beginning.removeprefix(codecs.BOM_UTF8)
 
 
 def _without_end(line: bytes) -> bytes:

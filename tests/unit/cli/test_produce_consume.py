@@ -134,7 +134,8 @@ def test_headers_with_the_same_name_are_all_sent_in_order(cli: Any, mock_kafka: 
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("topic", "options", "hash_of"), [("crc32", (), crc32), ("murmur2", ("-X", "partitioner=murmur2_random"), murmur2)]
+    ("topic", "options", "hash_of"),
+    [("crc32", ("-X", "partitioner=consistent_random"), crc32), ("murmur2", (), murmur2)],
 )
 def test_keys_are_hashed_as_the_help_says(
     cli: Any, mock_kafka: str, topic: str, options: tuple[str, ...], hash_of: Any
@@ -157,8 +158,9 @@ def test_options_control_where_consuming_starts_and_ends(cli: Any, mock_kafka: s
     assert read("--offset", "7", "--exit") == ["7", "8", "9"]
     assert read("--offset", "-2", "--exit") == ["8", "9"]
     assert read("--offset", "-99", "--max", "3", "-p", "1") == ["0", "1", "2"]
-    assert read("--offset", "99", "--exit") == []
-    assert read("--exit") == []
+    assert read("--offset", "10", "--exit") == []
+    assert "is beyond the end" in cli("consume", "starts", "-b", mock_kafka, "--offset", "11", "--exit").err
+    assert read("--exit") == [str(number) for number in range(10)]
     assert read("--from-beginning", "--exit", "--partition", "0") == []
     assert read("--from-beginning", "--idle", "3") == [str(number) for number in range(10)]
     outcome = cli("consume", "starts", "-b", mock_kafka, "-p", "4")

@@ -57,6 +57,28 @@ def test_no_part_of_an_oversized_line_with_carriage_returns_becomes_a_record() -
         next(records)
 
 
+def test_a_long_stream_with_carriage_returns_is_refused_with_the_remedy() -> None:
+    class Stream(io.BytesIO):
+        def seekable(self) -> bool:
+            return False
+
+    assert values(Stream(b"a\rb\r")) == [b"a", b"b"]
+    with pytest.raises(LineError) as raised:
+        values(Stream(b"a\r" * LIMIT))
+    assert "convert CR line endings to LF" in str(raised.value.after_writing(0))
+
+
+def test_bytes_pass_unchanged() -> None:
+    assert values(io.BytesIO(b"\xef\xbb\xbfa\rb\n\xe9\r\r\n\xef\xbb\xbf")) == [b"a\rb", b"\xe9\r", b"\xef\xbb\xbf"]
+
+
+@pytest.mark.parametrize("encoding", ["UTF-16", "UTF-32"])
+@pytest.mark.parametrize("order", ["LE", "BE"])
+def test_a_wide_encoding_is_refused(encoding: str, order: str) -> None:
+    with pytest.raises(InvalidError, match=f"is saved in {encoding}: save it as UTF-8"):
+        values(io.BytesIO("\ufeffone\n".encode(f"{encoding}-{order}")))
+
+
 @pytest.mark.long
 def test_the_limit_follows_the_clients_property(cli: Any, mock_kafka: str) -> None:
     arguments, stdin = ("produce", "large", "-b", mock_kafka), b"a\n" + b"x" * 1_500_000 + b"\n"
