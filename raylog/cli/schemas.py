@@ -8,7 +8,7 @@ from typing import Annotated, Any, Final
 import typer
 
 from raylog.cli.options import Json, client_options, client_settings, seconds_option, with_options
-from raylog.cli.output import print_json, print_rows, say
+from raylog.cli.output import note, print_json, print_rows, say
 from raylog.client.properties import PROPERTIES_VARIABLE
 from raylog.client.tokens import new_token
 from raylog.model.errors import InvalidError, NotFoundError
@@ -41,7 +41,8 @@ Credentials = Annotated[
         metavar="NAME=VALUE",
         envvar=PROPERTIES_VARIABLE,
         help="A credential or TLS setting for connecting to the registry, under its librdkafka name, such as "
-        "sasl.username or ssl.ca.location. Repeatable.",
+        "sasl.username or ssl.ca.location. Repeatable. If security.protocol has TLS, the login is sent only "
+        "over HTTPS.",
     ),
 ]
 Timeout = Annotated[
@@ -96,12 +97,16 @@ def _connect(
     context: typer.Context, registry: str, properties: list[str] | None, command_config: Path | None, timeout: float
 ) -> HttpRegistry:
     given = ClientProperties(client_settings(context, properties, command_config).properties)
-    authorization = ""
-    if given.mechanism == OAUTHBEARER:
+    is_https = registry.lower().startswith("https:")
+    user, authorization = given.text("sasl.username"), ""
+    if given.uses_tls and not is_https:
+        if user or given.mechanism == OAUTHBEARER:
+            note(f"Connecting without a login: security.protocol={given.protocol} allows it only for an https:// URL.")
+    elif given.mechanism == OAUTHBEARER:
         authorization = f"Bearer {new_token(given)}"
-    elif user := given.text("sasl.username"):
+    elif user:
         authorization = basic_authorization(f"{user}:{given.text('sasl.password')}")
-    tls = tls_context(given) if registry.lower().startswith("https:") else None
+    tls = tls_context(given) if is_https else None
     return HttpRegistry(registry, timeout_s=timeout, tls=tls, authorization=authorization)
 
 
