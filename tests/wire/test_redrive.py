@@ -6,6 +6,7 @@ from dataclasses import replace
 from random import Random
 from typing import Any
 from unittest.mock import patch
+from uuid import UUID
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
@@ -14,6 +15,7 @@ from confluent_kafka.admin import AdminClient
 from raylog.client.cluster import Cluster
 from raylog.client.redrive import queue as reading
 from raylog.client.redrive.sender import ROUNDS, send_back
+from raylog.client.topic_identity import TopicIdentity
 from raylog.client.transactional_producer import TransactionalProducer
 from raylog.protocol.batches.dead_letters import DeadLetter, letter_record
 from raylog.protocol.batches.records import Record
@@ -97,6 +99,33 @@ def test_records_are_redriven_unchanged_and_once(cluster: Any, new_topic: Any, r
     assert read(cluster, topic, 1) == [Record(value=b"only named"), back(RECORD), back(Record(value=b"only named"))]
     assert redrive("workers", queue)["sent"] == {}
     assert redrive("others", queue)["sent"] == {topic: 1}
+
+
+def test_a_record_of_a_later_topic_with_the_same_name_is_not_redriven(
+    cluster: Any, new_topic: Any, redrive: Any
+) -> None:
+    topic, queue = new_topic(partitions=2), new_topic()
+    earlier, current = UUID(int=7), TopicIdentity.fetch(Cluster.of(cluster.bootstrap, 30, None), topic).topic_id
+    records = [Record(value=b"%d" % n) for n in range(3)]
+    write(cluster, topic, *records, partition=1)
+    producer = Producer({"bootstrap.servers": cluster.bootstrap})
+    without_id = letter_record(letter(topic, "workers", 1, record=None), now_ms=7)
+    producer.produce(queue, partition=0, headers=list(without_id.headers), timestamp=RECORD.timestamp_ms)
+    assert producer.flush(30) == 0
+    write(
+        cluster,
+        queue,
+        letter(topic, "workers", 0, record=None, topic_id=earlier),
+        letter(topic, "workers", 2, record=None, topic_id=earlier),
+        letter(topic, "workers", 2, record=None, topic_id=current),
+        letter(topic, "workers", 2, record=None),  # a duplicate from before an upgrade
+        letter(topic, "workers", 9, topic_id=earlier),
+        letter(topic, "workers", 9, topic_id=current),
+    )
+    left = redrive("workers", queue)["left"]
+    assert sorted(each["offset"] for each in left) == [0, 1, 2]
+    assert all("created again" in each["reason"] for each in left)
+    assert read(cluster, topic, 1)[3:] == [back(records[2]), back(RECORD), back(RECORD)]
 
 
 def test_originals_are_read_in_batches(cluster: Any, new_topic: Any, redrive: Any) -> None:

@@ -24,6 +24,7 @@ from raylog.client.groups import by_name, no_group
 from raylog.client.offsets import begin_and_end
 from raylog.client.topic_identity import TopicIdentity
 from raylog.model.errors import InvalidError, RetryError
+from raylog.model.ids import TopicId
 from raylog.model.runtime.clock import SystemClock
 from raylog.model.settings.config_key import ResourceType
 from raylog.protocol.batches.dead_letters import DeadLetter, read_letter
@@ -187,6 +188,15 @@ class Letter:
     """The offsets that are handled once this dead letter is: its own, and any directly before it that have no visible
     record."""
     said: DeadLetter
+    written_ms: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Original:
+    """The record that is now at the topic, partition and offset that a dead letter names."""
+
+    record: Record
+    topic_id: TopicId
 
 
 def configured_queue(cluster: Cluster, group: str) -> str:
@@ -381,27 +391,31 @@ class LetterQueue:
             if offset in settled or letter is None or letter.group_id != self.group:
                 others.append(span)
             else:
-                letters.append(Letter(partition=number, offset=offset, span=span, said=letter))
+                time_ms = record.timestamp_ms
+                letters.append(Letter(partition=number, offset=offset, span=span, said=letter, written_ms=time_ms))
             if len(letters) + len(others) >= _RECORDS:
                 yield letters, others
                 letters, others = [], []
         if letters or others:
             yield letters, others
 
-    def originals(self, letters: Iterable[DeadLetter]) -> dict[Origin, Record]:
+    def originals(self, letters: Iterable[DeadLetter]) -> dict[Origin, Original]:
         """Return the dead letters' original records by (topic, partition, offset), omitting any that have been
         deleted."""
         wanted: dict[tuple[str, int], set[int]] = {}
         for letter in letters:
             if 0 <= letter.partition < self.partitions.get(letter.topic, 0) and letter.offset >= 0:
                 wanted.setdefault((letter.topic, letter.partition), set()).add(letter.offset)
-        return {
+        records = {
             (topic, number, offset): record
             for (topic, number), offsets in wanted.items()
             for span in _spans(offsets)
             for offset, record in self._originals.records(topic, number, span.start, span.stop)
             if offset in offsets
         }
+        # The ids are fetched afterwards, so that a topic that is created again meanwhile cannot pass for the old one.
+        ids = {name: TopicIdentity.fetch(self._cluster, name).topic_id for name in {name for name, _, _ in records}}
+        return {origin: Original(record=record, topic_id=ids[origin[0]]) for origin, record in records.items()}
 
 
 def _spans(offsets: Iterable[int]) -> list[range]:

@@ -14,9 +14,10 @@ from confluent_kafka import TopicPartition
 
 from raylog.client.cluster import Cluster, no_topic
 from raylog.client.redrive import ROUNDS_MAX
-from raylog.client.redrive.queue import Letter, LetterQueue, Origin, Place, Settled
+from raylog.client.redrive.queue import Letter, LetterQueue, Original, Place, Settled
 from raylog.client.transactional_producer import TransactionalProducer
 from raylog.model.errors import InvalidError
+from raylog.model.ids import TopicId
 from raylog.protocol.batches.records import Record
 
 ROUNDS: Final = "__raylog.redriven"
@@ -24,6 +25,8 @@ ROUNDS: Final = "__raylog.redriven"
 _RECORD_BYTES_MAX: Final = 1_000_000_000
 """The client's record size limit, set high so that only the topic's limit applies."""
 
+_Seen = dict[tuple[str, int, int, int, int | None], TopicId | None]
+"""The topic id of each dead letter so far, by its record's position, delivery count and timestamp."""
 OnProgress = Callable[[int, int], None]
 """A progress callback that receives the number of dead-letter topic records processed so far, and an upper bound on the
 total."""
@@ -78,7 +81,7 @@ class Sender:
         for number, settled in by_partition.items():
             chosen = None if only is None else {offset for partition, offset in only if partition == number}
             if chosen is None or chosen:
-                seen: set[tuple[str, int, int, int]] = set()
+                seen: _Seen = {}
                 deleted = range(self._queue.offsets(number).start)
                 for letters, others in self._queue.letters(number, settled, chosen):
                     settled = self._send(number, settled.with_all([deleted, *others]), letters, seen)
@@ -93,32 +96,34 @@ class Sender:
             total += len(range(max(stored.start, settled.begin), stored.stop))
         return total
 
-    def _send(
-        self, number: int, settled: Settled, letters: Sequence[Letter], seen: set[tuple[str, int, int, int]]
-    ) -> Settled:
+    def _send(self, number: int, settled: Settled, letters: Sequence[Letter], seen: _Seen) -> Settled:
         originals = self._queue.originals(letter.said for letter in letters if letter.said.record is None)
         resends, twice = [], []
         for letter in letters:
             said = letter.said
-            origin = (said.topic, said.partition, said.offset, said.deliveries)
-            if origin in seen:
+            original = None if said.record else originals.get((said.topic, said.partition, said.offset))
+            if original is not None and (doubt := _why_another_record(letter, original)):
+                self._leave(letter, doubt)
+                continue
+            record = said.record if original is None else original.record
+            key = (said.topic, said.partition, said.offset, said.deliveries, record.timestamp_ms if record else None)
+            if key in seen and (seen[key] == said.topic_id or None in (seen[key], said.topic_id)):
                 twice.append(letter.span)  # a duplicate, written after a coordinator crash
                 continue
-            seen.add(origin)
-            resend = self._prepare_resend(letter, originals)
+            seen[key] = said.topic_id
+            resend = self._prepare_resend(letter, record)
             if isinstance(resend, str):
                 self._leave(letter, resend)
             else:
                 resends.append(resend)
         return self._commit(number, settled.with_all(twice), resends)
 
-    def _prepare_resend(self, letter: Letter, originals: Mapping[Origin, Record]) -> _Resend | str:
+    def _prepare_resend(self, letter: Letter, record: Record | None) -> _Resend | str:
         """Return the record to produce for a dead letter, or the reason for skipping it."""
         said = letter.said
         topic = said.topic if self._to is None else self._to
         if topic not in self._queue.partitions:
             return f"There is no topic '{topic}', or you are not authorised to see it."
-        record = said.record or originals.get((said.topic, said.partition, said.offset))
         if record is None:
             return "The dead letter contains no copy of the original record, which has been deleted."
         rounds = _rounds(record)
@@ -165,6 +170,21 @@ class Sender:
 
     def _leave(self, letter: Letter, reason: str) -> None:
         self.outcome.left.setdefault(reason, []).append((letter.partition, letter.offset))
+
+
+def _why_another_record(letter: Letter, original: Original) -> str:
+    """Return why the record at a dead letter's offset may not be the one that failed, or "" if it is."""
+    said = letter.said
+    if said.topic_id is None and original.record.timestamp_ms > letter.written_ms:
+        finding = f"the record at its offset is newer, so the topic '{said.topic}' may have been created again"
+    elif said.topic_id not in (None, original.topic_id):
+        finding = f"the topic '{said.topic}' has since been created again"
+    else:
+        return ""
+    return (
+        f"The dead letter contains no copy of the original record, and {finding}. If 'raylog consume' still shows the "
+        "failed record, produce it again yourself."
+    )
 
 
 def _rounds(record: Record) -> int:

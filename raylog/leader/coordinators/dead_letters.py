@@ -246,6 +246,7 @@ class DeadLetters:
                     deliveries=span.deliveries,
                     reason=_REASONS[span.state == REJECTED],
                     record=found.records.get(offset),
+                    topic_id=asked.place.topic_id,
                 )
                 size += size_bytes_max(letter_record(letter, 0))
                 if letters and size > bytes_max:

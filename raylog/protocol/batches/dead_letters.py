@@ -2,19 +2,22 @@
 record (KIP-1191).
 
 Headers with Kafka's names give the original record's position and the reason for the failure. They follow the record's
-own headers. A dead letter may also contain the original record, in which case a Raylog-specific header holds the
-original timestamp. The dead letter's own timestamp is the time of writing, so that the dead-letter topic's retention
-counts from then.
+own headers. Raylog adds a header with the topic's id, because a topic's name can be reused. A dead letter may also
+contain the original record, in which case another Raylog-specific header holds the original timestamp. The dead
+letter's own timestamp is the time of writing, so that the dead-letter topic's retention counts from then.
 """
 
 from dataclasses import dataclass
 from typing import Final
+from uuid import UUID
 
+from raylog.model.ids import TopicId
 from raylog.protocol.batches.records import Record
 
 _PREFIX: Final = "__dlq.errors."
 _TOPIC: Final = f"{_PREFIX}topic"
 """The first dead-letter header. If the original record was itself a dead letter, the last occurrence applies."""
+_TOPIC_ID: Final = f"{_PREFIX}topic.id"
 _TIMESTAMP: Final = f"{_PREFIX}timestamp"
 _RECORD_BYTES: Final = 40
 """An upper bound on a record's size excluding its key, value and headers."""
@@ -32,6 +35,8 @@ class DeadLetter:
     record: Record | None = None
     """The original record, or None if only its position was stored. In dead letters written by Kafka, it has no headers
     and a timestamp of -1."""
+    topic_id: TopicId | None = None
+    """The original topic's id. Dead letters of other writers, and of Raylog 0.6 and earlier, have none."""
 
 
 def letter_record(letter: DeadLetter, now_ms: int) -> Record:
@@ -44,6 +49,8 @@ def letter_record(letter: DeadLetter, now_ms: int) -> Record:
         "delivery.count": letter.deliveries,
         "message": letter.reason,
     }
+    if letter.topic_id is not None:
+        values["topic.id"] = str(letter.topic_id)
     original = letter.record
     if original is not None:
         values["timestamp"] = original.timestamp_ms
@@ -68,6 +75,7 @@ def read_letter(record: Record) -> DeadLetter | None:
             deliveries=int(values.get(f"{_PREFIX}delivery.count", 0)),
             reason=values.get(f"{_PREFIX}message", ""),
             record=_original(record, begins, values.get(_TIMESTAMP)),
+            topic_id=TopicId(UUID(values[_TOPIC_ID])) if _TOPIC_ID in values else None,
         )
     except KeyError, ValueError:
         return None

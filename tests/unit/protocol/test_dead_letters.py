@@ -1,9 +1,11 @@
 """Dead letters keep the record as it was, and are read back from the queue's records."""
 
 from dataclasses import replace
+from uuid import UUID
 
 import pytest
 
+from raylog.model.ids import TopicId
 from raylog.protocol.batches.dead_letters import DeadLetter, letter_record, read_letter, size_bytes_max
 from raylog.protocol.batches.records import Record, encode_batch
 
@@ -14,8 +16,9 @@ LETTER = DeadLetter(
 
 
 @pytest.mark.parametrize("record", [ORIGINAL, None, letter_record(LETTER, 5)], ids=["whole", "bare", "a letter"])
-def test_a_letter_is_read_as_it_was_written(record: Record | None) -> None:
-    letter = replace(LETTER, record=record)
+@pytest.mark.parametrize("topic_id", [None, TopicId(UUID(int=7))])
+def test_a_letter_is_read_as_it_was_written(record: Record | None, topic_id: TopicId | None) -> None:
+    letter = replace(LETTER, record=record, topic_id=topic_id)
     written = letter_record(letter, now_ms=7)
     assert written.timestamp_ms == 7
     assert read_letter(written) == letter

@@ -10,6 +10,8 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from kio.schema.errors import ErrorCode
 from kio.schema.produce.v13.request import ProduceRequest
 
+from raylog.client.cluster import Cluster
+from raylog.client.topic_identity import TopicIdentity
 from raylog.gateway.leaders.peers import LeaderPeers
 from raylog.leader.coordinators import dead_letters
 from raylog.leader.coordinators.dead_letters import DeadLetters
@@ -75,6 +77,7 @@ def test_a_failed_record_is_copied_unchanged_to_the_dead_letter_queue(
             deliveries=1,
             reason="Offset rejected by client.",
             record=Record(key=b"key", value=b"1", timestamp_ms=1_700_000_000_000, headers=(("a", b"1"),)),
+            topic_id=TopicIdentity.fetch(Cluster.of(cluster.bootstrap, 30, None), topic).topic_id,
         )
     ]
 
