@@ -9,7 +9,7 @@ from typing import Annotated
 
 import typer
 
-from raylog.cli.options import Json, Yes, confirm, on_cluster
+from raylog.cli.options import Json, Yes, confirm, on_cluster, require_rate_unit
 from raylog.cli.output import note, print_json, print_rows, print_table
 from raylog.client.access import (
     NO_LIMIT,
@@ -264,6 +264,8 @@ def set_quotas(
         raise InvalidError(
             "Specify which clients the quota applies to: either --client-id ID or --default, or --ip ADDRESS."
         )
+    require_rate_unit(produce, "--produce")
+    require_rate_unit(consume, "--consume")
     texts = {
         PRODUCED_BYTES: produce,
         FETCHED_BYTES: consume,

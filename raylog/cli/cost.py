@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 import typer
 
 from raylog.cli.cost_show import show
-from raylog.cli.options import Cloud, CloudRegion, Json, Prices, seconds_of
+from raylog.cli.options import Cloud, CloudRegion, Json, Prices, require_rate_unit, seconds_of
 from raylog.cli.output import note, print_json, print_table, say
 from raylog.costs.bill import Bill, Load, causes_as_json
 from raylog.costs.prices import SHIPPED, Arch, PriceFile, Region, load
 from raylog.model.errors import InvalidError
-from raylog.model.text.quantities import has_unit, parse_rate_bytes_s, parse_size_bytes
+from raylog.model.text.quantities import parse_rate_bytes_s, parse_size_bytes
 from raylog.model.wal_kinds import EXAMPLE_WAL_URLS, WAL_KINDS
 
 if TYPE_CHECKING:
@@ -391,19 +391,16 @@ def _dollars(amount: float | None) -> str:
 def _batch_bytes(text: str) -> int:
     if size_bytes := parse_size_bytes(text):
         if text.isdigit() and size_bytes < 1024:
-            note(f"--batch {text} has no unit, so it is read as bytes. For KiB, write {text}KiB.")
+            raise InvalidError(f"--batch {text} has no unit: write {text}KiB, or {text}B for bytes.")
         return size_bytes
     raise InvalidError(f"'{text}' is not a size for --batch: write it as 16KiB, with B, kB, KiB, MB or MiB.")
 
 
 def _rate(text: str, option: str) -> float:
     """Parse a throughput and return it in MiB per second."""
+    require_rate_unit(text, option)
     if (bytes_s := parse_rate_bytes_s(text) or 0) < 1:
         raise InvalidError(f"'{text}' is not a rate for {option}: write it as 300MiB/s, 100MB/s, 1Gbit/s or 5TB/day.")
-    if not has_unit(text):
-        example = text.replace("/", "MiB/") if "/" in text else f"{text}MiB/s"
-        unit = "bytes per second" if example.endswith("/s") else "bytes"
-        note(f"{option} {text} has no unit, so it is read as {unit}. For MiB, write {example}.")
     return bytes_s / (1 << 20)
 
 

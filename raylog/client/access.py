@@ -196,5 +196,5 @@ def rate_of(text: str) -> float | None:
     if text == NO_LIMIT:
         return None
     if (bytes_s := parse_rate_bytes_s(text)) is None:
-        raise InvalidError(f"'{text}' is not a size per second: specify 500000, 10MiB/s or 1Gbit/s, or '{NO_LIMIT}'.")
+        raise InvalidError(f"'{text}' is not a size per second: specify 500kB/s, 10MiB/s or 1Gbit/s, or '{NO_LIMIT}'.")
     return float(round(bytes_s))  # Kafka accepts only whole byte rates

@@ -189,7 +189,7 @@ def test_move_gives_partitions_to_another_leader(cli: Cli, shared_cluster: Any, 
 @pytest.mark.long
 def test_quotas_are_set_listed_and_removed(cli: Cli) -> None:
     assert cli("quotas", "list") == ""
-    cli("quotas", "set", "--client-id", "etl", "--produce", "10MiB", "--consume", "4096")
+    cli("quotas", "set", "--client-id", "etl", "--produce", "10MiB", "--consume", "4096B/s")
     cli("quotas", "set", "--default", "--consume", "1GiB")
     assert json.loads(cli("quotas", "list", "--json")) == [
         {"entity": {"client-id": "etl"}, "quotas": {"producer_byte_rate": 10 << 20, "consumer_byte_rate": 4096}},
@@ -202,6 +202,8 @@ def test_quotas_are_set_listed_and_removed(cli: Cli) -> None:
     assert "--client-id ID or --default" in cli("quotas", "set", "--produce", "1", fails=True)
     assert "Specify what to limit" in cli("quotas", "set", "--default", fails=True)
     assert "at least 1" in cli("quotas", "set", "--default", "--produce", "0", fails=True)
+    for option in ("--produce", "--consume"):
+        assert f"{option} 10 has no unit" in cli("quotas", "set", "--default", option, "10", fails=True)
     assert "'ten' is not a size" in cli("quotas", "set", "--default", "--produce", "ten", fails=True)
 
 

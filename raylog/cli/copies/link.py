@@ -9,13 +9,14 @@ from typing import Annotated, Any
 import typer
 
 from raylog.cli.copies.link_text import show_cancellation, show_links, show_plan
-from raylog.cli.options import TIME_HELP, Json, confirm, on_cluster, seconds_option, time_of
+from raylog.cli.options import TIME_HELP, Json, confirm, on_cluster, require_rate_unit, seconds_option, time_of
 from raylog.cli.output import note, note_until_done, print_json
 from raylog.client.cluster import Cluster
 from raylog.client.controller import links_of, order_link
 from raylog.client.properties import PROPERTIES_VARIABLE, properties_of
 from raylog.model.errors import InvalidError, RetryError
 from raylog.model.text.quantities import parse_rate_bytes_s
+from raylog.protocol.client.properties import ALIASES
 
 link = typer.Typer(help="Migrate topics from another Kafka cluster while clients keep running.", no_args_is_help=True)
 Name = Annotated[str, typer.Argument(metavar="NAME", help="The link's name.")]
@@ -165,9 +166,9 @@ def alter(
             "--source-property",
             "-X",
             metavar="NAME=VALUE",
-            help="Replace all of the link's librdkafka-style properties for connecting to the source cluster, such as "
-            "security.protocol=sasl_ssl. Repeat for each property, including those that you want to keep. If "
-            "omitted, the properties are unchanged. Give a secret as a reference to an environment variable or "
+            help="Set one of the link's librdkafka-style properties for connecting to the source cluster, such as "
+            "security.protocol=sasl_ssl, or remove it with NAME=. Repeatable. The other properties are "
+            "unchanged. Give a secret as a reference to an environment variable or "
             "file on each node: ${env:RAYLOG_LINK_NAME} or ${file:/etc/raylog/links/NAME}, with a NAME of your "
             "choice.",
         ),
@@ -206,7 +207,7 @@ def alter(
     [present] = links_of(cluster, name)
     details = {
         "bootstrap": source or present["source"],
-        "settings": properties_of(source_properties, "--source-property") if source_properties else present["settings"],
+        "settings": _changed(present["settings"], properties_of(source_properties or (), "--source-property")),
         "topics": topics or present["patterns"],
         "ignored": [topic for topic in present["ignored"] if topic not in (again or ())],
         "bytes_per_s": present["bytes_per_s"] if rate is None else _rate(rate),
@@ -446,14 +447,22 @@ def _start_ms(text: str) -> int:
     return named[text] if text in named else time_of(text, "--start")
 
 
+def _changed(properties: dict[str, str], changes: dict[str, str]) -> dict[str, str]:
+    """Apply changes to a link's client properties. An empty value removes a property."""
+    named = {ALIASES.get(name, name) for name in changes}
+    kept = {name: value for name, value in properties.items() if ALIASES.get(name, name) not in named}
+    return kept | {name: value for name, value in changes.items() if value}
+
+
 def _rate(text: str | None) -> int:
     """Parse a ``--rate`` value, such as 50MiB, into bytes per second. Returns 0, which means unlimited, for "none" or
     None. Raises InvalidError for any other value that is not a positive rate."""
     if text is None or text == "none":
         return 0
+    require_rate_unit(text, "--rate")
     if (rate := round(parse_rate_bytes_s(text) or 0)) < 1:
         raise InvalidError(
-            f"'{text}' is not a rate: specify bytes per second, such as 500000, 50MiB/s or 1Gbit/s, or 'none'."
+            f"'{text}' is not a rate: specify bytes per second, such as 500kB/s, 50MiB/s or 1Gbit/s, or 'none'."
         )
     return rate
 

@@ -52,11 +52,10 @@ def test_each_cloud_has_prices_and_their_date(cli: Any, provider: str, region: s
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("rate", "mib_s"), [("0.5MiB/s", 0.5), ("1.5 GiB", 1536), ("1048576", 1), ("1048576/s", 1)])
-def test_a_rate_may_be_a_fraction_and_one_without_a_unit_gets_a_note(cli: Any, rate: str, mib_s: float) -> None:
+@pytest.mark.parametrize(("rate", "mib_s"), [("0.5MiB/s", 0.5), ("1.5 GiB", 1536), ("1048576B/s", 1)])
+def test_a_rate_may_be_a_fraction(cli: Any, rate: str, mib_s: float) -> None:
     outcome = cli("cost", "estimate", "--write", rate, "--machine", "r6i.xlarge", "--json")
     assert json.loads(outcome.out)["load"]["peak_mib_s"] == mib_s
-    assert ("is read as bytes per second" in outcome.err) == ("iB" not in rate)
 
 
 @pytest.mark.long
@@ -66,7 +65,6 @@ def test_a_rate_may_be_a_fraction_and_one_without_a_unit_gets_a_note(cli: Any, r
         ("--write 300MiB/s --partitions 1", "partitions instead of 1."),
         ("--write 300MiB/s --partitions 100", None),
         ("--write 3MiB/s --partitions 1", None),
-        ("--write 1MiB/s --batch 16", "--batch 16 has no unit"),
         ("--write 1MiB/s --batch 16384", None),
     ],
 )
@@ -214,6 +212,9 @@ def test_the_guide_to_long_retention_has_the_table_that_the_command_prints(cli: 
         (["--write", "1MiB/s", "--file-system", "efs"], "add --wal file, --relay or both"),
         (["--write", "1MiB/s", "--relay", "--file-system", ""], "'' in aws us-east-1, only for openzfs, efs"),
         (["--write", "1MiB/s", "--relay", "--file-system", "efs", "--provider", "gcp"], "in gcp us-east1: add it"),
+        (["--write", "300"], "--write 300 has no unit: write 300MiB/s, or 300B/s for bytes"),
+        (["--write", "1GB/s", "--average", "5/day"], "--average 5/day has no unit: write 5MiB/day"),
+        (["--write", "1MiB/s", "--batch", "16"], "--batch 16 has no unit: write 16KiB"),
         (["--write", "1MiB/s", "--wal", "tape"], "'tape' is not a WAL: write object, file or zones"),
         (["--write", "1MiB/s", "--wal", "zones", "--region", "eu-west-1"], "in 3 zones, but aws eu-west-1 has it in 2"),
         (["--write", "1MiB/s", "--wal", "object:?speed=1"], "speed"),

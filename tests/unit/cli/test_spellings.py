@@ -21,11 +21,11 @@ COMMANDS = {path.removeprefix("raylog "): command for path, command in subcomman
 @pytest.mark.parametrize(
     ("typed", "documented"),
     [
-        ("--write 100MB/s --retention '7 days'", "--write 100000000 --retention 7d"),
+        ("--write 100MB/s --retention '7 days'", "--write 100000000B --retention 7d"),
         *(
             pytest.param(*pair, marks=pytest.mark.long)
             for pair in (
-                ("--write 1Gbit/s --average 8.64TB/day", "--write 125000000 --average 100000000"),
+                ("--write 1Gbit/s --average 8.64TB/day", "--write 125000000B --average 100000000B"),
                 ("--write 1MiB --retention 1y --cold-after 6months", "--write 1MiB --retention 365d --cold-after 180d"),
                 ("--write 1MiB --compression 4:1 --arch arm64", "--write 1MiB --compression 0.25 --arch arm"),
                 (
