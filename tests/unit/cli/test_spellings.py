@@ -111,5 +111,5 @@ def test_every_hint_names_commands_and_options_that_exist() -> None:
     for path, remedies in (*EQUIVALENTS.items(), *FORMAT_PROPERTIES.items()):
         for remedy in remedies.values():
             for named, text in re.findall(r"'raylog (\w+ [\w-]+)([^']*)'", remedy) or [(path or "consume", remedy)]:
-                options = {name for each in COMMANDS[named].params for name in each.opts}
+                options = {name for each in COMMANDS[named].params for name in (*each.opts, *each.secondary_opts)}
                 assert set(re.findall(r"--[a-z-]+", text)) <= options, remedy
