@@ -264,8 +264,8 @@ def set_quotas(
         raise InvalidError(
             "Specify which clients the quota applies to: either --client-id ID or --default, or --ip ADDRESS."
         )
-    require_rate_unit(produce, "--produce")
-    require_rate_unit(consume, "--consume")
+    require_rate_unit(produce, "--produce", is_kafka_limit=True)
+    require_rate_unit(consume, "--consume", is_kafka_limit=True)
     texts = {
         PRODUCED_BYTES: produce,
         FETCHED_BYTES: consume,

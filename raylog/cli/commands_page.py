@@ -51,8 +51,8 @@ A time of 13 digits is in Unix milliseconds, except in `reset-offsets --to`, whe
 group settings whose names end in `.ms` or `.bytes` also take units, as in `retention.ms=7d`. The command converts them,
 because Kafka's API accepts only plain numbers. A server's [limits](limits.md) and client properties take no units.
 
-Ambiguous spellings are refused: `10M`, `10Mb/s`, a rate of bytes without a unit, and `6m` for a setting or a period
-such as a retention.
+Ambiguous spellings are refused: `10M`, `10Mb/s`, `6m` for a setting or a period such as a retention, and a rate of
+bytes without a unit. A quota or a link's rate may be a plain number of bytes from 1024 on.
 """
 
 _COMMON: Final = ("--bootstrap-server", "--property", "--command-config", "--timeout", "--json", "--yes")

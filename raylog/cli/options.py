@@ -7,6 +7,7 @@ import sys
 from collections.abc import Callable, Mapping
 from functools import partial, wraps
 from inspect import Parameter, Signature, iscoroutine, signature
+from math import inf
 from pathlib import Path
 from typing import Annotated, Any, Final, NamedTuple
 
@@ -256,9 +257,14 @@ def seconds_of(text: str, option: str) -> int:
     return round(seconds)
 
 
-def require_rate_unit(text: str | None, option: str) -> None:
-    """Refuse a rate of bytes without a unit, such as 300, which may mean bytes or megabytes."""
-    if text is not None and parse_rate_bytes_s(text) and not has_unit(text):
+def require_rate_unit(text: str | None, option: str, *, is_kafka_limit: bool = False) -> None:
+    """Refuse a rate of bytes without a unit, such as 300, which may mean bytes or megabytes. Kafka's tools take limits
+    in plain bytes, so such a limit needs a unit only below 1024."""
+    if (
+        text is not None
+        and 0 < (parse_rate_bytes_s(text) or 0) < (1024 if is_kafka_limit else inf)
+        and not has_unit(text)
+    ):
         number, _, period = (part.strip() for part in text.partition("/"))
         per = f"/{period or 's'}"
         raise InvalidError(f"{option} {text} has no unit: write {number}MiB{per}, or {number}B{per} for bytes.")

@@ -204,6 +204,8 @@ def test_quotas_are_set_listed_and_removed(cli: Cli) -> None:
     assert "at least 1" in cli("quotas", "set", "--default", "--produce", "0", fails=True)
     for option in ("--produce", "--consume"):
         assert f"{option} 10 has no unit" in cli("quotas", "set", "--default", option, "10", fails=True)
+        cli("quotas", "set", "--default", option, "1048576")
+        cli("quotas", "set", "--default", option, "none")
     assert "'ten' is not a size" in cli("quotas", "set", "--default", "--produce", "ten", fails=True)
 
 

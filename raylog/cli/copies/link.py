@@ -459,7 +459,7 @@ def _rate(text: str | None) -> int:
     None. Raises InvalidError for any other value that is not a positive rate."""
     if text is None or text == "none":
         return 0
-    require_rate_unit(text, "--rate")
+    require_rate_unit(text, "--rate", is_kafka_limit=True)
     if (rate := round(parse_rate_bytes_s(text) or 0)) < 1:
         raise InvalidError(
             f"'{text}' is not a rate: specify bytes per second, such as 500kB/s, 50MiB/s or 1Gbit/s, or 'none'."

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from raylog.cli.experiments.lab_record import record
-from raylog.cli.experiments.lab_simulate import simulate, writable_report
+from raylog.cli.experiments.lab_simulate import default_report, simulate, writable_report
 from raylog.cli.experiments.lab_sweep import sweep
 from raylog.cli.interrupts import Interrupts
 from raylog.cli.options import Json
@@ -129,7 +129,7 @@ def run(
         )
     if any(event.kind is Kind.DATA_JOB for event in chosen.events):
         require_extra("data", f"The event '{Kind.DATA_JOB.value}'")
-    target = writable_report(report or Path(f"{chosen.name}.html"))
+    target = writable_report(report or default_report(chosen.name))
     if any(load.shape.most > FULL_SIZE_RECORDS_HZ for load in chosen.loads):
         note("The lab's producers share one process, and may not reach this rate. 'raylog lab simulate' can model it.")
     outcome = _run(chosen, keep, store)

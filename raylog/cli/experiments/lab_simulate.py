@@ -3,7 +3,7 @@
 import os
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, redirect_stdout
+from contextlib import contextmanager, redirect_stdout, suppress
 from pathlib import Path
 from typing import Annotated, Final
 
@@ -105,7 +105,7 @@ def simulate(
     with redirect_stdout(sys.stderr):  # a policy may print
         simulation = prepare(experiment, seed=seed, policy=policy, trace=trace, settings=settings)
         name, seconds = simulation.experiment.name, simulation.scenario.seconds
-        target = writable_report(report or Path(f"{name}-simulated.html"))
+        target = writable_report(report or default_report(f"{name}-simulated"))
         if (traced := simulation.experiment.trace) and traced.file and target.resolve() == traced.file.resolve():
             raise InvalidError(f"The report would overwrite the trace {target}: choose another file with --report.")
         for assumption in labelled(simulation.notes, simulation.trace_warnings):
@@ -126,6 +126,17 @@ def simulate(
     else:
         say(str(result).replace(" · ", ", "))  # not every locale can encode the dot
     note(f"Report: {target}")
+
+
+def default_report(stem: str) -> Path:
+    """Return the path of a report that the user has not named. It may replace only an earlier report."""
+    from raylog.lab.report.html import DATA_BEGIN
+
+    target = Path(f"{stem}.html")
+    with suppress(OSError):  # writable_report explains it
+        if DATA_BEGIN.encode() not in target.read_bytes():
+            raise InvalidError(f"{target} exists, and is not a report of the lab: choose a file with --report.")
+    return target
 
 
 def writable_report(target: Path) -> Path:

@@ -11,6 +11,7 @@ from raylog.cli.experiments.lab_simulate import (
     TraceFile,
     TraceTimeZone,
     TraceUnit,
+    default_report,
     trace_settings,
     writable_report,
 )
@@ -85,7 +86,7 @@ def sweep(
     grid = grid_of(
         experiment, settings=settings, policies=policies or (), seeds=seeds, trace=trace, one_at_a_time=one_at_a_time
     )
-    targets = [writable_report(path) for path in reports or [Path(f"{grid.figures.name}-sweep.html")]]
+    targets = [writable_report(path) for path in reports or [default_report(f"{grid.figures.name}-sweep")]]
     traces = {traced.file.resolve() for one in grid.simulations if (traced := one.experiment.trace) and traced.file}
     for target in targets:
         if target.resolve() in traces:

@@ -102,27 +102,22 @@ def move_offsets(request: ApiRequest) -> Any:
     planned = planned_moves(request.cluster, known, selected, to, by)
     if not planned:
         raise InvalidError("The group has no committed offsets: choose a topic.")
-    _refuse_beyond_end(planned, to, by)
+    _check_shift(planned, by or 0)
     if request.body.get("preview") is not True:
         move(request.cluster, known, planned)
         request.cache.invalidate(f"group {known.name}", "groups-list")
     return planned
 
 
-def _refuse_beyond_end(planned: list[dict[str, Any]], to: str | None, by: int | None) -> None:
-    """Raise InvalidError for a number beyond the end of every partition. It is probably a mistake, such as a time, and
+def _check_shift(planned: list[dict[str, Any]], by: int) -> None:
+    """Raise InvalidError for a shift beyond the end of every partition. It is probably a mistake, such as a time, and
     would skip the whole backlog."""
-    if by is not None and by > 0 and all(row["after"] < row["before"] + by for row in planned):
-        number, subject = by, f"A shift by {by} records goes"
-    elif to is not None and to.isdecimal() and all(row["after"] < int(to) for row in planned):
-        number, subject = int(to), f"The offset {to} is"
-    else:
-        return
-    time = time_resembling(number)
-    raise InvalidError(
-        f"{subject} beyond the end of every selected partition. To skip all unread records, reset to the latest offset."
-        + ("" if time is None else f" If you meant a Unix time, reset to the time {time}.")
-    )
+    if by > 0 and all(row["after"] < row["before"] + by for row in planned):
+        time = time_resembling(by)
+        raise InvalidError(
+            f"A shift by {by} records goes beyond the end of every selected partition. To skip all unread records, "
+            "reset to the latest offset." + ("" if time is None else f" If you meant a time, reset to {time}.")
+        )
 
 
 @handles("DELETE", "/groups/{group}")

@@ -29,10 +29,3 @@ def text_of(data: bytes, what: str) -> str:
         return data.decode(encoding or "utf-8").replace("\r\n", "\n").replace("\r", "\n")
     except UnicodeDecodeError:
         raise InvalidError(f"{what} is not text in a known encoding: save it as UTF-8.") from None
-
-
-def without_mark(beginning: bytes, what: str) -> bytes:
-    """Strip the UTF-8 byte-order mark from the start of a text. Raises InvalidError for UTF-16's mark."""
-    if beginning.startswith((b"\xff\xfe", b"\xfe\xff")):
-        raise InvalidError(f"{what} is saved in UTF-16: save it as UTF-8.")
-    return beginning.removeprefix(b"\xef\xbb\xbf")

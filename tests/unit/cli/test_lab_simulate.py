@@ -24,6 +24,13 @@ def in_empty_folder(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
 
+def test_a_default_report_replaces_no_other_file(capsys):
+    (own := Path("flash-sale-simulated.html")).write_text("my page")
+    assert run(["lab", "simulate", "flash-sale"]) == EXIT_FAILED
+    assert "is not a report of the lab" in capsys.readouterr().err
+    assert own.read_text() == "my page"
+
+
 @pytest.mark.long
 def test_the_same_seed_prints_the_same_json_with_progress_apart(capsys):
     outputs = []
