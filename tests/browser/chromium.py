@@ -105,6 +105,33 @@ class Page:
         if not is_true:
             raise TimeoutError(f"never: {condition}\n{await self.run('document.body.innerText')}")
 
+    async def type(self, selector: str, text: str) -> None:
+        """Replace a field's text key by key. Each key goes to the element that has the focus by then."""
+        field = f"document.querySelector({json.dumps(selector)})"
+        await self.wait_for(field)
+        await self.run(f"{field}.focus(); {field}.select()")
+        await self.key("Backspace", 8)
+        for character in text:
+            await self.ask("Input.dispatchKeyEvent", type="keyDown", key=character, text=character)
+            await self.ask("Input.dispatchKeyEvent", type="keyUp", key=character)
+
+    async def key(self, name: str, code: int) -> None:
+        """Press a key that types no character. ``code`` is its virtual key code."""
+        for kind in ("rawKeyDown", "keyUp"):
+            await self.ask("Input.dispatchKeyEvent", type=kind, key=name, code=name, windowsVirtualKeyCode=code)
+
+    async def press(self, text: str, within: str = "body") -> None:
+        """Click the button or link with this text, once there is one."""
+        found = (
+            f"[...document.querySelectorAll({json.dumps(f'{within} :is(button, a)')})]"
+            f".find((one) => one.textContent === {json.dumps(text)})"
+        )
+        await self.wait_for(found)
+        await self.run(f"{found}.click()")
+
+    async def wait_for_text(self, text: str, within: str = "body") -> None:
+        await self.wait_for(f"document.querySelector({json.dumps(within)})?.innerText.includes({json.dumps(text)})")
+
     async def picture(self, *, is_whole: bool = True) -> bytes:
         """The page as a PNG, or what the window shows of it."""
         shot = await self.ask("Page.captureScreenshot", captureBeyondViewport=is_whole)

@@ -17,7 +17,7 @@ let first = "overview";
 
 /** Show the page for the current URL. */
 async function showCurrentPage({ focus = true } = {}) {
-  const [name = first, ...path] = location.pathname.split("/").filter(Boolean).map(decodeURIComponent);
+  const [name = first, ...path] = pathSegments();
   view?.end();
   view = new View(main, path, new URLSearchParams(location.search));
   const own = view;
@@ -38,6 +38,15 @@ async function showCurrentPage({ focus = true } = {}) {
     own.showError(error);
   }
   if (focus && own === view) main.querySelector("h1")?.focus({ preventScroll: true });
+}
+
+/** Return the URL's decoded path segments. A malformed path names no page. */
+function pathSegments() {
+  try {
+    return location.pathname.split("/").filter(Boolean).map(decodeURIComponent);
+  } catch {
+    return [""];
+  }
 }
 
 /** Navigate to another page. Pages trigger this with a "go" event, so they need not import this module. */
@@ -87,6 +96,8 @@ function themes() {
 
 function login() {
   view?.end();
+  fill(main);  // the next user must not see this user's page
+  if (document.querySelector("form.login")) return;  // a late response must not clear what is being typed
   document.title = "Log in · Raylog";
   const user = nameField({ name: "user", autocomplete: "username", required: true });
   const password = h("input", { name: "password", type: "password", autocomplete: "current-password", required: true });

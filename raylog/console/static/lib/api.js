@@ -11,6 +11,12 @@ class ApiError extends Error {
 
 let token = "";
 let askToLogIn = () => {};
+let changes = 0;
+
+/** Return how many requests other than GET have been sent. The server completes them even if the browser stops waiting. */
+export function changesSent() {
+  return changes;
+}
 
 /** Fetch the session: the current user, the CSRF token and the list of pages. */
 export async function session() {
@@ -28,6 +34,12 @@ export async function logOut() {
 /** Register the callback to run when the server requires authentication. */
 export function onLogin(call) {
   askToLogIn = call;
+}
+
+/** Handle a failed request for an optional part of a page: return null if the user lacks the permission. */
+export function nullIfRefused(error) {
+  if (error.status === 403) return null;
+  throw error;
 }
 
 function storeToken(found) {
@@ -58,6 +70,9 @@ export async function* stream(method, path, options) {
 }
 
 async function send(method, path, { query, body, signal, again = false } = {}) {
+  // A browser resolves these segments, so the request would reach another object.
+  if (/\/\.\.?(\/|$)/.test(path)) throw new ApiError("The console cannot use the names . and .., so use the raylog command.", 400);
+  if (method !== "GET") changes += 1;
   const known = Object.entries(query ?? {}).filter(([, value]) => value !== undefined && value !== null && value !== "");
   const address = `/api${path}${known.length ? `?${new URLSearchParams(known)}` : ""}`;
   const headers = method === "GET" ? {} : { "Content-Type": "application/json", "X-Raylog-Token": token };

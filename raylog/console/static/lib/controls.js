@@ -4,6 +4,13 @@ import { h, unseen } from "./dom.js";
 
 const DEBOUNCE_MS = 250;
 
+let isLeaving = false;
+
+/** Record whether the page on display has been left. Its late events must then not reach the next page's URL. */
+export function setLeaving(value) {
+  isLeaving = value;
+}
+
 /** Create a row of buttons of which exactly one is selected. `choices` is a list of [value, text]. */
 export function segments(label, choices, chosen, choose) {
   const buttons = choices.map(([value, text]) => h("button", {
@@ -19,7 +26,7 @@ export function search(label, value, find) {
   let timer = null;
   const input = h("input", { type: "search", placeholder: label, value, spellcheck: "false", autocomplete: "off", oninput: () => {
     clearTimeout(timer);
-    timer = setTimeout(() => find(input.value.trim()), DEBOUNCE_MS);
+    timer = setTimeout(() => input.isConnected && !isLeaving && find(input.value.trim()), DEBOUNCE_MS);
   } });
   return h("label", { class: "search" }, unseen(label), input);
 }
@@ -36,6 +43,7 @@ export function go(address, { replace = false } = {}) {
 
 /** Store the page's state in the URL, so that shared links and the back button restore it. */
 export function saveInUrl(values) {
+  if (isLeaving) return;
   const known = Object.entries(values).filter(([, value]) => value);
   history.replaceState(null, "", known.length ? `?${new URLSearchParams(known)}` : location.pathname);
 }

@@ -1,6 +1,7 @@
-// The context passed to each page. Its requests and timers are cancelled when the user navigates away.
+// The context passed to each page. When the user navigates away, its reads and timers stop, and its dialogs close.
 
 import { request } from "./api.js";
+import { setLeaving } from "./controls.js";
 import { fill, h, visible } from "./dom.js";
 
 export class View {
@@ -22,10 +23,13 @@ export class View {
     const heading = h("h1", { tabindex: "-1" }, title);
     fill(this.main, h("header", { class: "page" }, h("div", {}, above, heading), beside && h("div", { class: "beside" }, beside)),
       this.trouble, ...children);
+    setLeaving(false);
   }
 
-  request(method, path, options) {
-    return request(method, path, { signal: this.signal, ...options });
+  /** Send an API request. Leaving the page does not abort a change, so that its outcome can still be reported. */
+  async request(method, path, options) {
+    this.signal.throwIfAborted();
+    return request(method, path, { signal: method === "GET" ? this.signal : undefined, ...options });
   }
 
   /** Run `work` now, then every `seconds` while the tab is visible. Return a function that runs it immediately. */
@@ -60,9 +64,15 @@ export class View {
     const [first] = this.#errors.values();
     if (this.trouble.textContent !== visible(first ?? "")) fill(this.trouble, first);
     this.trouble.hidden = !first;
+    if (!error || this.signal.aborted) return;
+    for (const placeholder of this.main.querySelectorAll("p.empty, p.soft")) {
+      if (placeholder.textContent === "Loading…") fill(placeholder, "Not loaded.");
+    }
   }
 
   end() {
     this.#ended.abort();
+    setLeaving(true);
+    for (const dialog of document.querySelectorAll("dialog")) dialog.close();
   }
 }
