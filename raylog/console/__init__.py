@@ -10,7 +10,8 @@ with any cluster, and users have the same permissions as on the Kafka listener.
 2. Add handlers there: ``@handles("GET", "/groups/{group}")`` above ``def group(request: ApiRequest) -> Any``. A handler
    may block, returns a JSON-serialisable value, and raises the same errors as the commands. A generator streams its
    values. Changes must use POST or DELETE. ``request.cluster`` has the user's credentials, and ``request.cache`` caches
-   expensive results.
+   expensive results. List each route in ``tests/wire/test_console_rights.py``, with its response to a user who has no
+   permissions.
 3. Export ``show(view)`` from ``raylog/console/static/pages/groups.js``. ``view.path`` holds the path segments after
    ``/groups/``, ``view.live`` repeats a request while the page is visible, and ``lib/`` provides elements, tables,
    charts, dialogs and formatting.

@@ -14,11 +14,15 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
+from confluent_kafka import KafkaError, KafkaException
+
 from raylog.client.cluster import Cluster
 from raylog.client.connection import ask
+from raylog.model.acls import Operation
+from raylog.model.errors import RaylogError
 from raylog.model.runtime.clock import Clock
 
-_API_VERSIONS: Final = 18
+_DESCRIBE_CLUSTER: Final = 60
 _CACHE_ENTRIES_MAX: Final = 32
 _TTL_FACTOR: Final = 5
 """A result is cached for at least this multiple of the time taken to compute it, which bounds the console's load on a
@@ -49,15 +53,37 @@ class Access:
         self.cluster = replace(cluster, remedies=REMEDIES)
         self.user = user
         self.cache = ResultCache(clock)
+        self._clock = clock
+        self._may_describe_cluster = False
+
+    def verify(self) -> bool:
+        """Authenticate again, and return whether the user has the Describe permission on the cluster.
+
+        A Kafka connection outlives its user's password, and neither cached results nor metrics need one, so every
+        request starts here. Raises InvalidError if the credentials are rejected, and RetryError if the cluster is
+        unavailable.
+        """
+        response = ask(self.cluster, _DESCRIBE_CLUSTER, 0, include_cluster_authorized_operations=True)
+        may_describe = bool(response.cluster_authorized_operations & (1 << Operation.DESCRIBE))
+        if may_describe != self._may_describe_cluster:
+            self.cache, self._may_describe_cluster = ResultCache(self._clock), may_describe
+        return may_describe
 
 
 def log_in(cluster: Cluster, clock: Clock, user: str, password: str) -> Access:
     """Authenticate a user against the cluster. Raises InvalidError if the credentials are rejected, and RetryError if
     the cluster is unavailable."""
     own = {"sasl.mechanism": LOGIN_MECHANISM, **cluster.properties, "sasl.username": user, "sasl.password": password}
-    logged_in = replace(cluster, properties=own)
-    ask(logged_in, _API_VERSIONS, 0)
-    return Access(logged_in, clock, user)
+    access = Access(replace(cluster, properties=own), clock, user)
+    access.verify()
+    return access
+
+
+def is_denied(error: RaylogError) -> bool:
+    """Return whether the error stands for an authorisation failure that librdkafka reported."""
+    cause = error.__cause__
+    failure = cause.args[0] if isinstance(cause, KafkaException) else None
+    return isinstance(failure, KafkaError) and "AUTHORIZATION_FAILED" in failure.name()
 
 
 class ResultCache:

@@ -75,6 +75,8 @@ class ApiRequest:
     """The Kafka client, with this user's credentials."""
     cache: ResultCache
     """The result cache shared by this user's requests."""
+    may_describe_cluster: bool = False
+    """Whether the user has the Describe permission on the cluster. If not, ``history`` and ``metrics`` are empty."""
     history: History
     names: Mapping[str, str]
     """The route's path parameters."""
@@ -146,6 +148,7 @@ class Route:
     method: str
     path: str
     handler: Handler
+    describes_cluster: bool
 
     @property
     def is_stream(self) -> bool:
@@ -155,16 +158,16 @@ class Route:
 _routes: list[Route] = []
 
 
-def handles[H: Handler](method: str, path: str) -> Callable[[H], H]:
+def handles[H: Handler](method: str, path: str, *, describes_cluster: bool = False) -> Callable[[H], H]:
     """Register the decorated function as a handler. ``path`` is relative to ``/api``, and may have parameters in
-    braces.
+    braces. With ``describes_cluster``, users without the Describe permission on the cluster are refused.
 
     A generator's values are streamed. The server can stop a generator only between values, so it should yield several
     times a second in case the browser has disconnected.
     """
 
     def add(handler: H) -> H:
-        _routes.append(Route(method=method, path=path, handler=handler))
+        _routes.append(Route(method=method, path=path, handler=handler, describes_cluster=describes_cluster))
         return handler
 
     return add

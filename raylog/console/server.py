@@ -22,9 +22,8 @@ from urllib.parse import urlsplit
 
 from aiohttp import web
 from aiohttp.typedefs import Handler
-from confluent_kafka import KafkaError, KafkaException
 
-from raylog.console.access import Access, Sessions, log_in
+from raylog.console.access import Access, Sessions, is_denied, log_in
 from raylog.console.history import History
 from raylog.console.readings import Sampler
 from raylog.console.registry import ApiRequest, ConsoleConfig, Route, pages, routes
@@ -57,7 +56,7 @@ _STREAMS_MAX: Final = 4
 _BODY_BYTES_MAX: Final = 32 << 20
 """The request body limit, which must allow for producing a large record."""
 _FOR_EVER: Final = "public, max-age=31536000, immutable"
-_DENIED: Final = "AUTHORIZATION_FAILED"
+_NEEDS_DESCRIBE: Final = "This needs the Describe permission on the cluster: ask an administrator for access."
 
 _log = logging.getLogger("raylog.console")
 
@@ -158,6 +157,8 @@ class ConsoleServer:
     async def _session(self, request: web.Request) -> web.Response:
         """Respond with the current user, the CSRF token, the cluster's address and the navigation pages. Set a session
         cookie if the browser has none."""
+        with suppress(RetryError):  # the response has nothing from the cluster, and each page reports the outage
+            await self._verified(request)
         return self._session_response(request, self._cookie_of(request) or self._sessions.new_cookie())
 
     async def _login(self, request: web.Request) -> web.Response:
@@ -198,21 +199,39 @@ class ConsoleServer:
     def _cookie_of(self, request: web.Request) -> str:
         return request.cookies.get(self._cookie, "")
 
-    async def _dispatch(self, route: Route, request: web.Request) -> web.StreamResponse:
-        access = self._sessions.access_of(self._cookie_of(request))
-        if access is None:
-            return _error_response("Log in first.", 401)
-        self._sampler.record_activity()
+    async def _verified(self, request: web.Request) -> tuple[Access, bool] | None:
+        """Return the request's user, and whether that user may describe the cluster. Return None if the browser must
+        authenticate, as it must once the cluster rejects the session's password. Raises RetryError."""
+        cookie = self._cookie_of(request)
+        if (access := self._sessions.access_of(cookie)) is None:
+            return None
+        if not self._sessions.needs_login:  # visitors may see everything that the console was given
+            return access, True
         try:
+            return access, await self._in_thread(access.verify)
+        except InvalidError:
+            self._sessions.remove(cookie)
+            return None
+
+    async def _dispatch(self, route: Route, request: web.Request) -> web.StreamResponse:
+        try:
+            if (verified := await self._verified(request)) is None:
+                return _error_response("Log in first.", 401)
+            access, may_describe = verified
+            self._sampler.record_activity()
+            if route.describes_cluster and not may_describe:
+                return _error_response(_NEEDS_DESCRIBE, 403)
             api_request = ApiRequest(
                 cluster=access.cluster,
                 cache=access.cache,
-                history=self._history,
+                may_describe_cluster=may_describe,
+                # No ACL protects the metrics, so handlers get them only for users who may see the whole cluster.
+                history=self._history if may_describe else History(),
+                metrics=self._served.metrics if may_describe else (),
+                metrics_failure=self._sampler.failure if may_describe else "",
                 names=dict(request.match_info),
                 query=dict(request.query),
                 body={} if route.method == "GET" else await _body(request),
-                metrics=self._served.metrics,
-                metrics_failure=self._sampler.failure,
                 bucket=self._served.bucket,
             )
             if route.is_stream:
@@ -309,8 +328,6 @@ def _error_response(message: str, status: int) -> web.Response:
 
 def _exception_response(error: RaylogError) -> web.Response:
     """Convert an error to a response: 403 for a Kafka authorisation failure, 503 if retriable, otherwise 400."""
-
-    cause = error.__cause__
-    if isinstance(cause, KafkaException) and isinstance(cause.args[0], KafkaError) and _DENIED in cause.args[0].name():
+    if is_denied(error):
         return _error_response(str(error), 403)
     return _error_response(str(error), 503 if isinstance(error, RetryError) else 400)

@@ -265,7 +265,7 @@ def test_permissions_are_granted_and_revoked(make_cluster: Any) -> None:
         root, guest = Browser(address), Browser(address)
         root.session()
         root.log_in("root", "toor")
-        root.ask("POST", "/users/<i>guest/password", {"password": "guest"})
+        root.ask("POST", "/users", {"user": "<i>guest", "password": "guest"})
         root.ask(
             "POST", "/users/<i>guest/rights", {"consume": ["orders*"], "groups": ["readers"], "hosts": ["10.1.0.0/16"]}
         )
@@ -276,7 +276,7 @@ def test_permissions_are_granted_and_revoked(make_cluster: Any) -> None:
         ]
         guest.session()
         guest.log_in("<i>guest", "guest")
-        assert guest.ask("POST", "/users/thief/password", {"password": "x"}, fails=400)
+        assert guest.ask("POST", "/users", {"user": "thief", "password": "x"}, fails=403)
         assert "Nodes require permission to alter" in guest.ask("POST", "/nodes/n/drain", {"drain": True}, fails=400)
         assert root.ask("DELETE", "/users/<i>guest/rights") == {"removed": 2}
         root.ask("DELETE", "/users/<i>guest")
@@ -291,7 +291,7 @@ def test_quotas_are_set_and_removed(browser: Browser) -> None:
     assert "'fast'" in browser.ask("POST", "/quotas", {"entity": etl, "produce": "fast"}, fails=400)
     browser.ask("POST", "/quotas", {"entity": etl, "cpu": "12.5", "mutations": "3"})
     browser.ask("POST", "/quotas", {"entity": etl, "mutations": ""})
-    assert browser.ask("GET", "/quotas") == [{"entity": etl, "produce": None, "consume": None, "cpu": 12.5}]
+    assert browser.ask("GET", "/quotas") == [{"entity": etl, "produce": 10 << 20, "consume": None, "cpu": 12.5}]
     browser.ask("POST", "/quotas", {"entity": etl, "produce": "", "consume": "", "cpu": ""})
     assert browser.ask("GET", "/quotas") == []
 
@@ -341,3 +341,35 @@ def test_a_node_is_drained_and_serves_again(make_cluster: Any, make_topic: Any) 
         assert "There is no node 'x'" in browser.ask("POST", "/nodes/x/drain", {"drain": True}, fails=400)
         browser.ask("POST", "/nodes/node-1/drain", {"drain": False})
         assert not browser.ask("GET", "/moves")["nodes"][1]["is_draining"]
+
+
+def test_records_are_counted_without_transaction_markers(shared_cluster: Any, browser: Browser, new_topic: Any) -> None:
+    topic = new_topic()
+    producer = Producer({"bootstrap.servers": shared_cluster.bootstrap, "transactional.id": "counted"})
+    producer.init_transactions(30)
+
+    def partition() -> tuple[int, int, int, bool]:
+        (row,) = browser.ask("GET", f"/topics/{topic}")["partitions"]
+        return row["begin"], row["end"], row["records"], row["is_exact"]
+
+    for expected in ((0, 4, 3, True), (0, 8, 6, True)):
+        producer.begin_transaction()
+        for _ in range(3):
+            producer.produce(topic, b"x")
+        producer.commit_transaction(30)
+        until(lambda: partition() == expected, "the count")  # noqa: B023 (called within the iteration)
+    admin = Cluster(bootstrap=shared_cluster.bootstrap, timeout_s=30).admin
+    (deleted,) = admin.delete_records([TopicPartition(topic, 0, 1)]).values()
+    deleted.result(30)
+    until(lambda: partition() == (1, 8, 5, True), "the count without the first record")
+
+
+def test_settings_take_units_and_a_new_topics_retention_needs_one(browser: Browser) -> None:
+    assert "needs a unit" in browser.ask("POST", "/topics", {"name": "units", "retention": "7"}, fails=400)
+    browser.ask("POST", "/topics", {"name": "units", "retention": "7d", "settings": {"retention.bytes": "1GiB"}})
+    browser.ask("POST", "/topics/units/settings", {"name": "segment.ms", "value": "2h"})
+    assert browser.ask("GET", "/topics/units")["configs"] == {
+        "retention.ms": "604800000",
+        "retention.bytes": "1073741824",
+        "segment.ms": "7200000",
+    }

@@ -32,7 +32,9 @@ NO_SIZES: Final = Sizes(at_s=0.0, partitions={}, topics={}, growth={})
 
 
 def sizes_of(request: ApiRequest) -> Sizes:
-    """Return the latest sizes of the topics that the user may see."""
+    """Return the latest sizes of the topics, or none if the user may not describe the cluster."""
+    if not request.may_describe_cluster:
+        return NO_SIZES
     return request.cache.get(
         "sizes",
         _CACHE_TTL_S,
@@ -56,7 +58,7 @@ def with_growth(before: Sizes | None, partitions: Mapping[Partition, int], at_s:
     return Sizes(at_s=at_s, partitions=partitions, topics=topics, growth=growth)
 
 
-@handles("GET", "/cost")
+@handles("GET", "/cost", describes_cluster=True)
 def cost(request: ApiRequest) -> Any:
     """Return the monthly cost by category, or the reason why no estimate is available."""
     region = region_of(request.bucket)

@@ -29,7 +29,7 @@ def overview(request: ApiRequest) -> object:
     return request.cache.get("overview", _CACHE_TTL_S, lambda _: _overview(request))
 
 
-@handles("GET", "/rates")
+@handles("GET", "/rates", describes_cluster=True)
 def rates(request: ApiRequest) -> object:
     """Return client throughput and latency over the last ``hours``, as one list per series."""
     hours = request.number("hours", 1, least=1, most=_HOURS_MAX)
@@ -59,6 +59,7 @@ def _overview(request: ApiRequest) -> dict[str, Any]:
     }
     return {
         "cluster": described.cluster_id,
+        "is_whole": request.may_describe_cluster,
         "brokers": [
             {"id": node.broker_id, "address": f"{node.host}:{node.port}", "zone": node.rack}
             for node in described.brokers

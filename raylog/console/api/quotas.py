@@ -2,7 +2,7 @@
 
 from typing import Any, Final
 
-from raylog.client.access import alter_quotas, known_quotas, limit_of
+from raylog.client.access import NO_LIMIT, alter_quotas, known_quotas, limit_of
 from raylog.console.registry import ApiRequest, Page, handles
 from raylog.model.client_quotas import CONNECTIONS, FETCHED_BYTES, MUTATIONS, PRODUCED_BYTES, REQUEST_TIME
 from raylog.model.errors import InvalidError
@@ -11,7 +11,8 @@ PAGE = Page(name="quotas", title="Quotas", order=60)
 
 _KEYS: Final = {"produce": PRODUCED_BYTES, "consume": FETCHED_BYTES}
 _OPTIONAL_KEYS: Final = {"cpu": REQUEST_TIME, "mutations": MUTATIONS, "connections": CONNECTIONS}
-"""These quotas appear in a response only if they are set, and stay unchanged if a request omits them."""
+"""These quotas appear in a response only if they are set."""
+_ALL_KEYS: Final = _KEYS | _OPTIONAL_KEYS
 
 
 @handles("GET", "/quotas")
@@ -25,13 +26,22 @@ def quotas(request: ApiRequest) -> Any:
 
 @handles("POST", "/quotas")
 def change(request: ApiRequest) -> Any:
-    """Set an entity's quotas. An empty quota is removed, and so is an omitted produce or consume quota."""
+    """Set an entity's quotas. An empty quota is removed, and an omitted one stays unchanged.
+
+    With ``is_new``, the request is refused if it would replace or remove a quota.
+    """
     entity = request.body.get("entity")
     if not isinstance(entity, dict) or not all(isinstance(name, str | None) for name in entity.values()):
         raise InvalidError("Specify the quota's entity: a user, a client id, both, or an address.")
-    keys = _KEYS | {name: key for name, key in _OPTIONAL_KEYS.items() if name in request.body}
-    texts = {key: request.body.get(name) or "none" for name, key in keys.items()}
+    texts = {name: request.body[name] for name in _ALL_KEYS if name in request.body}
     if not all(isinstance(text, str) for text in texts.values()):
         raise InvalidError("Rates must be strings, such as '10MiB'.")
-    alter_quotas(request.cluster, entity, {key: limit_of(key, text) for key, text in texts.items()})
+    if not texts:
+        raise InvalidError("Enter or change at least one limit.")
+    changes = {_ALL_KEYS[name]: limit_of(_ALL_KEYS[name], text or NO_LIMIT) for name, text in texts.items()}
+    if request.body.get("is_new"):
+        present = {key for known, values in known_quotas(request.cluster) if known == entity for key in values}
+        if taken := [name for name in texts if _ALL_KEYS[name] in present]:
+            raise InvalidError(f"This {taken[0]} limit already exists: use Change in its row to replace it.")
+    alter_quotas(request.cluster, entity, changes)
     return {}

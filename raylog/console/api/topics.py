@@ -1,26 +1,32 @@
 """The API of the topic pages: the topic list, and each topic's partitions, consumer groups and settings."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, Final
+
+from confluent_kafka import TopicCollection
 
 from raylog.client.balance_text import explain_placement
 from raylog.client.connection import describe_resource, raise_refusal
 from raylog.client.controller import balance_of
 from raylog.client.groups import Positions, all_groups, readable_positions
 from raylog.client.lag import lags_of, total
+from raylog.client.offsets import begin_and_end
 from raylog.client.topics import (
     add_partitions,
     alter_settings,
     create_topics,
     delete_topics,
-    describe_topic,
     empty_topic,
-    overrides_of,
+    is_override,
+    settings_of,
 )
+from raylog.console.access import is_denied
 from raylog.console.api.cost import NO_SIZES, costs_of_topics, sizes_of
+from raylog.console.record_counts import RecordCounter
 from raylog.console.registry import ApiRequest, Page, handles
 from raylog.model.errors import InvalidError, RetryError
+from raylog.model.text.quantities import has_unit, plain_setting
 
 PAGE = Page(name="topics", title="Topics", order=20)
 
@@ -30,6 +36,8 @@ _DYNAMIC_TOPIC_CONFIG: Final = 1
 """Kafka's config source for a topic-level override (DYNAMIC_TOPIC_CONFIG)."""
 _GROUPS_S: Final = 5.0
 _TOPIC_S: Final = 1.0
+_RECOUNT_S: Final = 60.0
+_NO_TIME_LIMIT: Final = "-1"
 
 
 @handles("GET", "/topics")
@@ -54,7 +62,7 @@ def topics(request: ApiRequest) -> Any:
     names.sort()
     request.sort(names, orders, "name")
     page = request.page(names)
-    overrides = {} if is_quick else overrides_of(request.cluster, page["rows"])
+    overrides = {} if is_quick else _visible_overrides(request, page["rows"])
     page["rows"] = [
         {
             "name": name,
@@ -69,15 +77,30 @@ def topics(request: ApiRequest) -> Any:
     return page
 
 
+def _visible_overrides(request: ApiRequest, names: Sequence[str]) -> dict[str, dict[str, str | None]]:
+    """Return the topics' own settings. Topics on which the user lacks DescribeConfigs are omitted."""
+    try:
+        known = settings_of(request.cluster, names, only_known=True)
+    except InvalidError as error:
+        if not is_denied(error):
+            raise
+        return {}
+    return {name: {one.name: one.value for one in its.values() if is_override(one)} for name, its in known.items()}
+
+
 @handles("POST", "/topics")
 def create(request: ApiRequest) -> Any:
-    """Create a topic. If ``partitions`` is omitted, the cluster's default applies."""
+    """Create a topic. If ``partitions`` or ``retention`` is omitted, the cluster's default applies."""
     name, partitions, settings = request.text("name"), request.body.get("partitions"), request.body.get("settings", {})
     if partitions is not None and (not isinstance(partitions, int) or partitions < 1):
         raise InvalidError(f"Invalid partition count '{partitions}': use an integer of at least 1.")
     if not isinstance(settings, dict):
         raise InvalidError("'settings' must be a JSON object.")
-    texts = {str(key): str(value) for key, value in settings.items()}
+    if retention := str(request.body.get("retention") or ""):
+        if retention != _NO_TIME_LIMIT and not has_unit(retention):  # 7 would mean 7 ms
+            raise InvalidError(f"The retention '{retention}' needs a unit: write 12h or 7d, or -1 for no time limit.")
+        settings = {**settings, "retention.ms": retention}
+    texts = {str(key): plain_setting(str(key), str(value)) for key, value in settings.items()}
     create_topics(request.cluster, [name], partitions=partitions, settings=texts)
     request.cache.invalidate("metadata")
     return {"name": name}
@@ -86,7 +109,7 @@ def create(request: ApiRequest) -> Any:
 @handles("GET", "/topics/{topic}")
 def topic(request: ApiRequest) -> Any:
     name = request.names["topic"]
-    described = request.cache.get(f"topic {name}", _TOPIC_S, lambda _: describe_topic(request.cluster, name))
+    described = request.cache.get(f"topic {name}", _TOPIC_S, lambda _: _described(request, name))
     sizes = sizes_of(request)
     for row in described["partitions"]:
         row["size"] = sizes.partitions.get((name, row["partition"]))
@@ -96,6 +119,38 @@ def topic(request: ApiRequest) -> Any:
         "growth": sizes.growth.get(name),
         "cost": costs_of_topics(request).get(name),
     }
+
+
+def _described(request: ApiRequest, name: str) -> dict[str, Any]:
+    """Describe a topic, which needs only the Describe permission. Without DescribeConfigs, ``configs`` is None."""
+    cluster = request.cluster
+    cluster.metadata(name)
+    found = cluster.request_one(
+        lambda: cluster.admin.describe_topics(TopicCollection([name]), request_timeout=cluster.timeout_s)[name],
+        f"Topic '{name}'",
+    )
+    leaders = {part.id: None if part.leader is None else part.leader.id for part in found.partitions}
+    led = [(name, number) for number, leader in leaders.items() if leader is not None]
+    bounds = {number: ends for (_, number), ends in begin_and_end(cluster, led, only_known=True).items()}
+    counter: RecordCounter = request.cache.get(
+        f"counter {name} {found.topic_id}", _RECOUNT_S, lambda _: RecordCounter()
+    )
+    counts = counter.count(cluster, name, bounds)
+    rows = []
+    for number, leader in sorted(leaders.items()):
+        begin, end = bounds.get(number, (None, None))
+        records, is_exact = counts.get(number, (None, False))
+        rows.append(
+            {
+                "partition": number,
+                "leader": leader,
+                "begin": begin,
+                "end": end,
+                "records": records,
+                "is_exact": is_exact,
+            }
+        )
+    return {"name": name, "configs": _visible_overrides(request, [name]).get(name), "partitions": rows}
 
 
 @handles("GET", "/topics/{topic}/partitions/{partition}/reason")
@@ -160,8 +215,9 @@ def settings(request: ApiRequest) -> Any:
 def alter(request: ApiRequest) -> Any:
     """Change a topic setting, or reset it to its default if no value is given."""
     name, value = request.text("name"), request.body.get("value")
-    wanted, unset = ({}, [name]) if value is None else ({name: str(value)}, [])
+    wanted, unset = ({}, [name]) if value is None else ({name: plain_setting(name, str(value))}, [])
     alter_settings(request.cluster, request.names["topic"], wanted, unset)
+    request.cache.invalidate(f"topic {request.names['topic']}")
     return {"name": name}
 
 

@@ -1,5 +1,6 @@
 """The API of the users page: credentials and ACLs."""
 
+import threading
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
@@ -11,9 +12,11 @@ from raylog.model.errors import InvalidError
 PAGE = Page(name="users", title="Users", order=50)
 
 _KINDS: Final = ("produce", "consume", "groups", "transactional_ids", "hosts")
+_PASSWORDS: Final = threading.Lock()
+"""Kafka creates and replaces credentials with the same request, so a check must precede it without interruption."""
 
 
-@handles("GET", "/users")
+@handles("GET", "/users", describes_cluster=True)
 def users(request: ApiRequest) -> Any:
     """Return users with their ACLs. If ACLs cannot be listed, as on a cluster without authentication, ``acls_error``
     gives the reason."""
@@ -55,11 +58,28 @@ def rights_by_user(acls: Iterable[Mapping[str, Any]]) -> dict[str, list[dict[str
     }
 
 
-@handles("POST", "/users/{user}/password")
-def password(request: ApiRequest) -> Any:
-    """Set a user's password, creating the user if necessary."""
-    set_password(request.cluster, request.names["user"], request.text("password"))
+@handles("POST", "/users", describes_cluster=True)
+def create(request: ApiRequest) -> Any:
+    name = request.text("user")
+    with _PASSWORDS:
+        if _has_password(request, name):
+            raise InvalidError(f"The user '{name}' already exists: choose another name, or use Password in its row.")
+        set_password(request.cluster, name, request.text("password"))
     return {}
+
+
+@handles("POST", "/users/{user}/password", describes_cluster=True)
+def password(request: ApiRequest) -> Any:
+    name = request.names["user"]
+    with _PASSWORDS:
+        if not _has_password(request, name):
+            raise InvalidError(f"There is no user '{name}': create it with New user.")
+        set_password(request.cluster, name, request.text("password"))
+    return {}
+
+
+def _has_password(request: ApiRequest, name: str) -> bool:
+    return any(row["user"] == name for row in known_users(request.cluster))
 
 
 @handles("POST", "/users/{user}/rights")
@@ -79,7 +99,7 @@ def disallow(request: ApiRequest) -> Any:
     return {"removed": remove_acls(request.cluster, request.names["user"])}
 
 
-@handles("DELETE", "/users/{user}")
+@handles("DELETE", "/users/{user}", describes_cluster=True)
 def delete(request: ApiRequest) -> Any:
     """Delete a user's passwords. The ACLs remain, because the same principal may authenticate in another way."""
     delete_user(request.cluster, request.names["user"])

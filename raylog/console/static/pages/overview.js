@@ -1,5 +1,6 @@
 // The cluster at a glance.
 
+import { nullIfRefused } from "../lib/api.js";
 import { lineChart } from "../lib/chart.js";
 import { segments } from "../lib/controls.js";
 import { fill, h, head, link, to } from "../lib/dom.js";
@@ -25,11 +26,15 @@ export function show(view) {
     drawAgain();
   });
   traffic.element.classList.add("two-thirds");
-  view.show({ title: "Overview", beside: range }, state,
-    h("div", { class: "grid" }, traffic.element, cost, acknowledged.element, requests.element), parts);
+  const charts = h("div", { class: "grid" }, traffic.element, cost, acknowledged.element, requests.element);
+  const refusal = h("p", { class: "state soft", hidden: true }, "To see the cluster's traffic and cost, you need the Describe permission on the cluster.");
+  view.show({ title: "Overview", beside: range }, state, refusal, charts, parts);
 
   const drawAgain = view.live(REFRESH_S, async () => {
-    const found = await view.request("GET", "/rates", { query: { hours } });
+    const found = await view.request("GET", "/rates", { query: { hours } }).catch(nullIfRefused);
+    charts.hidden = range.hidden = !found;
+    refusal.hidden = Boolean(found);
+    if (!found) return;
     const draw = (chart, ...names) => chart.update({ ...found, columns: names.map((name) => found[name]),
       now: names.map((name) => found.now?.[name] ?? null) });
     draw(traffic, "written_bytes", "read_bytes");
@@ -50,7 +55,7 @@ function stateOf(found) {
   const moving = found.moving ? ` ${counted(found.moving, "partition")} moving to another leader.` : "";
   const attention = [...found.attention.map((sentence) => h("li", {}, sentence)), ...found.faults.slice(0, FAULTS).map(fault)];
   if (found.faults.length > FAULTS) attention.push(h("li", {}, link("/doctor", `${found.faults.length - FAULTS} more`)));
-  const verdict = ["The cluster is healthy.", "One problem needs attention."][attention.length] ?? "Several problems need attention.";
+  const verdict = [found.is_whole ? "The cluster is healthy." : "No problems were found in what you may see.", "One problem needs attention."][attention.length] ?? "Several problems need attention.";
   return [h("p", { class: attention.length ? "bad" : "good" }, h("strong", {}, verdict), ` ${size}.${moving}`),
     found.remark && h("div", { class: "remark" }, found.remark),
     attention.length > 0 && h("ul", { class: "attention" }, attention)];

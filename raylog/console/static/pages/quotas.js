@@ -33,8 +33,12 @@ export function show(view) {
   const change = async (row) => {
     const kind = h("select", {}, h("option", { value: "client-id" }, "a client id"), h("option", { value: "user" }, "a user"), h("option", { value: "ip" }, "an IP address"));
     const name = nameField({ placeholder: "leave empty for the default quota" });
-    const inputs = new Map(QUOTAS.map((quota) => [quota, h("input", { value: row?.[quota.name] ? (quota.typed ?? String)(row[quota.name]) : "", placeholder: "no limit", autocomplete: "off" })]));
+    const before = (quota) => (row?.[quota.name] ? (quota.typed ?? String)(row[quota.name]) : "");
+    const inputs = new Map(QUOTAS.map((quota) => [quota, h("input", { value: before(quota), placeholder: row ? "no limit" : "unchanged", autocomplete: "off" })]));
     const chosen = () => QUOTAS.filter((quota) => applies(quota, row ? "ip" in row.entity : kind.value === "ip"));
+    // Untouched fields are not sent, because the entity may have limits that this dialog does not know.
+    const edited = () => chosen().map((quota) => [quota, inputs.get(quota).value.trim()])
+      .filter(([quota, text]) => text !== before(quota)).map(([quota, text]) => [quota.name, text]);
     const limits = h("div", {});
     limits.style.display = "contents";
     const showLimits = () => fill(limits, chosen().map((quota) => h("label", {}, quota.label, inputs.get(quota))));
@@ -42,7 +46,7 @@ export function show(view) {
     showLimits();
     const done = await dialog({ title: row ? `Quota for ${entityLabel(row.entity)}` : "New quota", action: "Save",
       body: [!row && [h("label", {}, "Applies to", kind), h("label", {}, "Name", name)], limits],
-      send: () => view.request("POST", "/quotas", { body: { entity: row ? row.entity : { [kind.value]: name.value || null }, ...Object.fromEntries(chosen().map((quota) => [quota.name, inputs.get(quota).value.trim()])) } }) });
+      send: () => view.request("POST", "/quotas", { body: { entity: row ? row.entity : { [kind.value]: name.value || null }, is_new: !row, ...Object.fromEntries(edited()) } }) });
     if (done) {
       note("Quota saved");
       refresh();

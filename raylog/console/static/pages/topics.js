@@ -65,15 +65,20 @@ async function create(view) {
   const name = nameField({ required: true, maxlength: 249, pattern: "[a-zA-Z0-9._\\-]+",
     title: "Letters, digits, dots, hyphens and underscores" });
   const partitions = h("input", { type: "number", min: 1, max: 100000, placeholder: "cluster default" });
-  const policy = h("select", {}, h("option", { value: "" }, "Delete records by age or size"),
+  const policy = h("select", {}, h("option", { value: "" }, "Cluster default"),
+    h("option", { value: "delete" }, "Delete records by age or size"),
     h("option", { value: "compact" }, "Compact: keep the latest record for each key"));
+  const retention = nameField({ placeholder: "cluster default" });
+  const retentionLabel = h("label", {}, "Retention, such as 12h or 7d, or -1 for no time limit", retention);
+  policy.addEventListener("change", () => (retentionLabel.hidden = policy.value === "compact"));
   const topic = () => ({
+    retention: retentionLabel.hidden ? null : retention.value.trim(),
     name: name.value,
     partitions: partitions.value ? Number(partitions.value) : null,
     settings: policy.value ? { "cleanup.policy": policy.value } : {},
   });
   const made = await dialog({ title: "New topic", action: "Create",
-    body: [h("label", {}, "Name", name), h("label", {}, "Partitions", partitions), h("label", {}, "Cleanup policy", policy)],
+    body: [h("label", {}, "Name", name), h("label", {}, "Partitions", partitions), h("label", {}, "Cleanup policy", policy), retentionLabel],
     send: () => view.request("POST", "/topics", { body: topic() }) });
   if (made) go(to("topics", made.name));
 }

@@ -34,8 +34,9 @@ export function show(view) {
     const secret = h("input", { type: "password", required: true, autocomplete: "new-password" });
     const done = await dialog({ title: row ? `New password for ${row.user}` : "New user", action: row ? "Set password" : "Create",
       body: [!row && h("label", {}, "Name", name), h("label", {}, "Password", secret),
-        row && h("p", { class: "soft" }, "Connections that are already authenticated stay open.")],
-      send: () => view.request("POST", `${to("users", row ? row.user : name.value)}/password`, { body: { password: secret.value } }) });
+        row && h("p", { class: "soft" }, "The user's console sessions end. Kafka connections that are already authenticated stay open.")],
+      send: () => (row ? view.request("POST", `${to("users", row.user)}/password`, { body: { password: secret.value } })
+        : view.request("POST", "/users", { body: { user: name.value, password: secret.value } })) });
     if (done) changed(row ? "Password set" : "User created");
   };
   const allow = async (row) => {
@@ -52,7 +53,7 @@ export function show(view) {
   };
   const erase = async (row) => {
     const done = await confirmDeletion({ title: "Delete this user?", name: row.user, action: "Delete user",
-      text: "The user's password will stop working. Connections that are already authenticated stay open.", send: () => view.request("DELETE", to("users", row.user)) });
+      text: "The user's password will stop working, and the user's console sessions end. Kafka connections that are already authenticated stay open. The ACLs remain.", send: () => view.request("DELETE", to("users", row.user)) });
     if (done) changed("User deleted");
   };
   const changed = (text) => {

@@ -1,5 +1,6 @@
 // The cost card: estimated monthly cost by category. The user selects the nodes' instance type.
 
+import { nullIfRefused } from "../../lib/api.js";
 import { fill, h, head } from "../../lib/dom.js";
 import { dollars } from "../../lib/format.js";
 import { figure } from "../../lib/table.js";
@@ -9,8 +10,9 @@ const CHOICE = "machine";
 
 export function showCost(view, card) {
   const refresh = view.live(REFRESH_S, async () => {
-    const found = await view.request("GET", "/cost", { query: { machine: localStorage.getItem(CHOICE) } });
-    fill(card, found.reason ? [head("Cost"), h("p", { class: "empty breaks" }, found.reason)] : causes(found, refresh));
+    const found = await view.request("GET", "/cost", { query: { machine: localStorage.getItem(CHOICE) } }).catch(nullIfRefused);
+    if (!found) fill(card, head("Cost"));
+    else fill(card, found.reason ? [head("Cost"), h("p", { class: "empty breaks" }, found.reason)] : causes(found, refresh));
   });
 }
 

@@ -6,6 +6,13 @@ import { pager, table } from "../../lib/table.js";
 
 const ROWS = 24;
 
+/** Format the partitions' total number of records. For a large topic, only an upper bound is known. */
+export function recordCount(rows) {
+  if (rows.some((row) => row.records === null)) return number(null);
+  const total = rows.reduce((sum, row) => sum + BigInt(row.records), 0n);
+  return `${rows.every((row) => row.is_exact) ? "" : "up to "}${number(total)}`;
+}
+
 /** Create the partitions card. Call `update` to redraw it with new rows. */
 export function partitionsCard(view, path) {
   const element = h("section", { class: "card two-thirds" }, h("p", { class: "empty" }, "Loading…"));
@@ -31,7 +38,7 @@ export function partitionsCard(view, path) {
       { title: "Node", cell: leader },
       { title: "Start offset", number: true, wide: true, cell: (row) => number(row.begin) },
       { title: "End offset", number: true, wide: true, cell: (row) => number(row.end) },
-      { title: "Records", number: true, cell: (row) => number(row.records) },
+      { title: "Records", number: true, cell: (row) => recordCount([row]) },
       { title: "Size", number: true, cell: (row) => bytes(row.size) },
       { title: "", number: true, cell: why },
     ] }), pager({ from, size: ROWS, total: rows.length, go: (place) => {

@@ -47,12 +47,17 @@ function shown({ name, value, is_own: isOwn }) {
     isCommon(name) && name.startsWith("retention.") && h("div", {}, settingTags({ [name]: value }))];
 }
 
+function valueLabel(name) {
+  if (name.endsWith(".ms")) return "Value in milliseconds, or with a unit such as 30min or 7d";
+  return name.endsWith(".bytes") ? "Value in bytes, or with a unit such as 512MiB" : "Value";
+}
+
 function change(view, path, row) {
   const value = nameField({ value: row.value ?? "" });
   const isDefault = h("input", { type: "checkbox", onchange: () => (value.disabled = isDefault.checked) });
   const body = () => ({ name: row.name, value: isDefault.checked ? null : value.value });
   return dialog({ title: row.name, action: "Save",
-    body: [row.text && h("p", { class: "soft" }, row.text), h("label", {}, "Value", value),
+    body: [row.text && h("p", { class: "soft" }, row.text), h("label", {}, valueLabel(row.name), value),
       row.is_own && h("label", { class: "check" }, isDefault, "Reset to default")],
     send: () => view.request("POST", `${path}/settings`, { body: body() }) });
 }

@@ -5,7 +5,7 @@ import { confirmDeletion, dialog, note } from "../../lib/dialog.js";
 import { fill, h, head, link, to } from "../../lib/dom.js";
 import { age, byteRate, bytes, counted, dollars, number } from "../../lib/format.js";
 import { figure, table } from "../../lib/table.js";
-import { partitionsCard } from "./partitions.js";
+import { partitionsCard, recordCount } from "./partitions.js";
 import { showSettings } from "./settings.js";
 
 const REFRESH_S = 5;
@@ -21,6 +21,7 @@ export function showTopic(view, name) {
   const settings = h("section", { class: "card whole" });
   const all = h("div", { class: "grid" }, partitions.element, groups, settings);
   let found = null;
+  let hasSettings = false;
 
   view.show({ title: name, above: link("/topics", "Topics"), beside: [
     h("a", { class: "button primary", href: to("records", name) }, "Records"),
@@ -41,14 +42,18 @@ export function showTopic(view, name) {
     }
     fill(figures, figuresOf(found));
     partitions.update(found.partitions);
+    if (!found.configs) {
+      fill(settings, head("Settings"), h("p", { class: "empty" }, "To see the settings, you need the DescribeConfigs permission on this topic."));
+    } else if (!hasSettings) {
+      showSettings(view, path, settings).catch((error) => error.name === "AbortError" || view.showError(error));
+    }
+    hasSettings = Boolean(found.configs);
   });
   view.live(GROUPS_EVERY_S, async () => fill(groups, head("Consumer groups"), readers(await view.request("GET", `${path}/groups`))));
-  showSettings(view, path, settings).catch((error) => error.name === "AbortError" || view.showError(error));
 }
 
 function figuresOf({ partitions, size, growth, cost }) {
-  const records = partitions.reduce((sum, row) => sum + (row.records ?? 0), 0);
-  return [figure(number(records), "records"), figure(bytes(size), "stored"), figure(byteRate(growth), "written"),
+  return [figure(recordCount(partitions), "records"), figure(bytes(size), "stored"), figure(byteRate(growth), "written"),
     cost !== null && figure(dollars(cost), "per month"),
     figure(number(partitions.length), partitions.length === 1 ? "partition" : "partitions")];
 }
@@ -63,11 +68,12 @@ function readers(rows) {
 }
 
 async function empty(view, path, { name, configs }) {
-  const isLinked = Boolean(configs["raylog.link"]) && configs["raylog.link"] !== STANDBY_LINK;
+  const isLinked = Boolean(configs?.["raylog.link"]) && configs["raylog.link"] !== STANDBY_LINK;
   const emptied = await confirmDeletion({ title: "Empty this topic?", name, action: "Empty topic",
     text: ["All records in all partitions are deleted, including those that consumers have not read yet. The topic keeps ",
       "its settings, and new records continue from the current offsets. For a short time, ",
       h("code", {}, "raylog topics restore --at"), " can copy the records into another topic.",
+      !configs && " If this topic is linked, the records are also deleted in its source cluster.",
       isLinked && h("strong", {}, " This topic is linked, so the records are also deleted in its source cluster.")],
     send: () => view.request("DELETE", `${path}/records`) });
   if (emptied) note(`Emptied topic ${name}`);
