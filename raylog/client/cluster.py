@@ -55,6 +55,10 @@ _PROTECTIONS: Final = {
     ),
 }
 """Explanations that replace the remedy, by resource and Kafka error name. The responses carry only the code."""
+_OWN_SETTINGS: Final = frozenset(
+    {"group.id", "transactional.id", "isolation.level", "enable.auto.commit", "enable.partition.eof"}
+)
+"""The settings that decide which records a client reads and commits. The user's properties do not override them."""
 _PAUSE_S: Final = 0.2
 _RESOURCES_PER_REQUEST: Final = 1000
 """librdkafka searches a request for each of its results, so its CPU time is quadratic in the request's size."""
@@ -309,6 +313,7 @@ class Cluster(Servers):
             "socket.timeout.ms": max(1000, int(self.timeout_s * 1000)),
             **settings,
             **properties,
+            **{name: value for name, value in settings.items() if name in _OWN_SETTINGS},
         }
 
 

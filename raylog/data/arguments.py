@@ -1,7 +1,6 @@
-"""Warns about keyword arguments that have no effect. Ray silently discards the ``read_args`` that it does not know."""
+"""Refuses keyword arguments that would have no effect. Ray silently discards unknown ``read_args``."""
 
 import inspect
-import warnings
 from collections.abc import Callable, Mapping
 from difflib import get_close_matches
 from typing import Any, Final
@@ -18,20 +17,18 @@ _EQUIVALENTS: Final = {
 """Our names for the arguments of ``ray.data.read_kafka`` and of Kafka clients."""
 
 
-def known_arguments(
+def check_arguments(
     read_args: Mapping[str, Any], function: Callable[..., object], *also_for: Callable[..., object]
-) -> dict[str, Any]:
-    """Return the ``read_args`` of a call to ``function`` that Ray or a function in ``also_for`` takes, and warn about
-    each of the others."""
+) -> None:
+    """Raise TypeError unless Ray or a function in ``also_for`` takes all ``read_args`` of a call to ``function``."""
     known = {
         name
         for callee in (function, *also_for, ray.data.read_datasource)
         for name, parameter in inspect.signature(callee).parameters.items()
         if parameter.kind is parameter.KEYWORD_ONLY
     }
-    for name in sorted(read_args.keys() - known):
-        warnings.warn(f"{function.__name__} ignores {name}=: {_remedy(name, known)}.", stacklevel=3)
-    return {name: value for name, value in read_args.items() if name in known}
+    if unknown := read_args.keys() - known:
+        raise TypeError(f"{function.__name__} does not take {min(unknown)}=: {_remedy(min(unknown), known)}.")
 
 
 def _remedy(name: str, known: set[str]) -> str:

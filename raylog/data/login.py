@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from raylog.client.cluster import Cluster
 from raylog.client.connection import DEFAULT_BOOTSTRAP_SERVER
 from raylog.client.properties import PROPERTIES_VARIABLE, environment_properties, split_bootstrap
-from raylog.model.errors import RetryError
+from raylog.model.errors import InvalidError, RetryError
 
 BOOTSTRAP_VARIABLE = "RAYLOG_BOOTSTRAP_SERVER"
 _TIMEOUT_S = 30.0
@@ -37,14 +37,21 @@ def cluster_of(
     """Return a client for the cluster, using environment variables for arguments that are None.
 
     ``client_config`` holds librdkafka settings, including credentials. Raises InvalidError if the settings are
-    malformed.
+    malformed, or name other servers than ``bootstrap_servers``.
     """
     in_properties, properties = split_bootstrap(environment_properties() if client_config is None else client_config)
-    if in_properties and (bootstrap_servers is None or client_config is not None):
-        bootstrap_servers = in_properties
-    elif bootstrap_servers is None:
-        bootstrap_servers = os.environ.get(BOOTSTRAP_VARIABLE, DEFAULT_BOOTSTRAP_SERVER)
+    if bootstrap_servers is None:
+        bootstrap_servers = in_properties or os.environ.get(BOOTSTRAP_VARIABLE, DEFAULT_BOOTSTRAP_SERVER)
     elif not isinstance(bootstrap_servers, str):
         bootstrap_servers = ",".join(bootstrap_servers)
+    if client_config is not None and in_properties and _addresses(in_properties) != _addresses(bootstrap_servers):
+        raise InvalidError(
+            f"bootstrap_servers is '{bootstrap_servers}', but client_config has bootstrap.servers='{in_properties}': "
+            "remove one of the two."
+        )
     cluster = DataCluster(bootstrap=bootstrap_servers, timeout_s=timeout_s, properties=properties)
     return replace(cluster, remedies={**cluster.remedies, **_REMEDIES})
+
+
+def _addresses(servers: str) -> set[str]:
+    return set(servers.replace(",", " ").split())

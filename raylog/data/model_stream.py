@@ -24,7 +24,7 @@ from ray.data import Dataset
 from ray.data.block import BlockAccessor
 
 from raylog.actors.nice_task import begin_in_thread
-from raylog.data.arguments import known_arguments
+from raylog.data.arguments import check_arguments
 from raylog.data.completion import complete
 from raylog.data.login import cluster_of
 from raylog.data.numpy_batches import NumpyBatch, table_of
@@ -89,7 +89,7 @@ def map_stream(
         raise InvalidError(f"actors is {actors} and batch_size is {batch_size}: set both to 1 or more.")
     if batch_format not in _BATCH_FORMATS:
         raise InvalidError(f"There is no batch_format {batch_format!r}: choose from {', '.join(_BATCH_FORMATS)}.")
-    read_args = known_arguments(read_args, map_stream, read_topic)
+    check_arguments(read_args, map_stream, read_topic)
     cluster = cluster_of(bootstrap_servers, client_config)
     output = OutputFormat(cluster, value_format, read_args.get("tombstone_column"), read_args.get("schema_registry"))
     format_options = output.options_for(output_topic)

@@ -9,7 +9,7 @@ import ray
 from ray.data import Dataset
 
 from raylog.bucket.record_table import SCHEMA
-from raylog.data.arguments import known_arguments
+from raylog.data.arguments import check_arguments
 from raylog.data.login import cluster_of
 from raylog.data.read_plan import Bound, ReadOffsets, plan_read, resolve
 from raylog.data.registered import Registered
@@ -65,13 +65,13 @@ def read_topic(
     - ``bootstrap_servers`` and ``client_config``: the cluster's address, and librdkafka settings such as credentials.
       They default to ``RAYLOG_BOOTSTRAP_SERVER`` and ``RAYLOG_PROPERTIES``, as for the ``raylog`` command.
     - ``bucket``: the URL of the cluster's bucket. Needed only if the cluster does not report it to this user.
-    - ``read_args``: passed to ``ray.data.read_datasource``, for example ``override_num_blocks``. Names that Ray
-      does not know are ignored with a warning.
+    - ``read_args``: passed to ``ray.data.read_datasource``, for example ``override_num_blocks``. A name that Ray
+      does not know raises TypeError.
 
     Raises InvalidError if an argument is invalid or the user is not authorised to read a topic, and RetryError if the
     cluster or the bucket is unreachable.
     """
-    read_args = known_arguments(read_args, read_topic)
+    check_arguments(read_args, read_topic)
     topics = topic_names(topic)
     wanted = [name for name in SCHEMA.names if columns is None or name in columns]
     if unknown := set(columns or ()).difference(SCHEMA.names):

@@ -14,7 +14,6 @@ restored copy whose records it has already processed.
 """
 
 import logging
-import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing
 from functools import partial
@@ -28,7 +27,7 @@ from raylog.client.gaps import after_gaps
 from raylog.client.offsets import EARLIEST, LATEST, Partition, led_partitions, list_offsets
 from raylog.client.topic_fetcher import TopicFetcher
 from raylog.client.topic_identity import TopicIdentity
-from raylog.data.arguments import known_arguments
+from raylog.data.arguments import check_arguments
 from raylog.data.login import cluster_of
 from raylog.data.read import offsets_of, read_topic, topic_names
 from raylog.data.write import OutputFormat, staged, tables
@@ -39,7 +38,7 @@ from raylog.model.runtime.clock import SystemClock, block
 Offsets = Mapping[int, int]
 """Offsets by partition number."""
 OffsetReset = Literal["earliest", "latest"] | None
-"""Where a group without offsets starts. None is like ``earliest``, but warns if the client settings differ."""
+"""Where a group without offsets starts. With None, the client setting ``auto.offset.reset`` decides."""
 
 _POLL_INTERVAL_S: Final = 0.5
 _IDLE_COMMIT_INTERVAL_S: Final = 3600.0
@@ -77,6 +76,11 @@ class Progress:
             )
         if auto_offset_reset not in (None, "earliest", "latest"):
             raise InvalidError(f"Invalid auto_offset_reset={auto_offset_reset!r}: use 'earliest' or 'latest'.")
+        if (configured := cluster.properties.get("group.id", group)) != group:
+            raise InvalidError(
+                f"The stream has group='{group}', but its client settings have group.id='{configured}': remove that "
+                "setting, and pass the group that has the job's offsets as group=."
+            )
         self._window_records = window_records
         self._window_s = window_s
         self._read_args = read_args
@@ -104,15 +108,14 @@ class Progress:
         """Whether the last successful poll reached every partition, and found no new records."""
 
     def _start_group(self, partitions: list[Partition], auto_offset_reset: OffsetReset) -> None:
-        setting = self._cluster.properties.get("auto.offset.reset")
-        if auto_offset_reset == "latest":  # commit now, or a restart would skip the records that arrive meanwhile
+        reset = auto_offset_reset or self._cluster.properties.get("auto.offset.reset", "earliest").lower()
+        if reset in ("latest", "largest", "end"):
+            # Commit now, or a restart would skip the records that arrive meanwhile.
             self.commit(self._list_offsets(partitions, LATEST))
-        elif auto_offset_reset is None and setting in ("latest", "largest", "end"):
-            warnings.warn(
-                f"A stream ignores the client setting auto.offset.reset={setting}, and reads topic '{self._topic}' "
-                "from its beginning: pass auto_offset_reset='latest' to skip the existing records, or 'earliest' to "
-                "confirm this.",
-                stacklevel=1,
+        elif reset == "error":
+            raise InvalidError(
+                f"The group has no offsets for topic '{self._topic}', and auto.offset.reset is 'error': pass "
+                "auto_offset_reset='earliest' or 'latest'."
             )
 
     def next_window(self, gives_up: Callable[[], bool] = lambda: False) -> tuple[Offsets, Dataset] | None:
@@ -290,14 +293,15 @@ def stream(
     that an output need not have the tombstone column.
 
     With ``until_caught_up``, the series ends when there are no new records. With ``auto_offset_reset="latest"``, a
-    group that has no offsets for a topic starts at its end instead of its beginning.
+    group that has no offsets for a topic starts at its end instead of its beginning. The default is the client
+    setting ``auto.offset.reset``, or else ``"earliest"``.
 
     If two programs stream the same topic with the same group, the older one gets FencedError when it commits.
 
     Raises InvalidError for invalid arguments, an uncommitted previous window, or a topic that is deleted or recreated
     while the stream runs. Raises RetryError if the cluster is unavailable.
     """
-    read_args = known_arguments(read_args, stream, read_topic)
+    check_arguments(read_args, stream, read_topic)
     cluster = cluster_of(bootstrap_servers, client_config)
     output = OutputFormat(cluster, value_format, read_args.get("tombstone_column"), read_args.get("schema_registry"))
     topics = [

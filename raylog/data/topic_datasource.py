@@ -46,13 +46,13 @@ def tail_tables(
     settings = {
         "group.id": "raylog-data",  # required by librdkafka, but never joined
         "enable.auto.commit": False,
-        "auto.offset.reset": "error",
         "enable.partition.eof": True,
         "isolation.level": "read_committed" if read_committed else "read_uncommitted",
     }
     ends = {(tail.topic.name, tail.partition): tail.end_offset for tail in tails}
     clock = SystemClock()
-    cluster = replace(cluster)  # a copy, whose admin client disconnects when this read ends
+    # A copy, whose admin client disconnects when this read ends. A reset would skip records of the fixed ranges.
+    cluster = replace(cluster, properties={**cluster.properties, "auto.offset.reset": "error"})
     with closing(cluster.consumer(settings)) as consumer:
         consumer.assign([TopicPartition(tail.topic.name, tail.partition, tail.start_offset) for tail in tails])
         heard_s = clock.monotonic()
