@@ -46,9 +46,9 @@ def read_topic(
       {partition: offset}}``. As for Kafka consumers, a time selects the first record at or after that time. It can be a
       string such as ``"2026-12-01"``, ``"10 minutes ago"`` or ``"PT10M"``, a date or a datetime, and is in UTC unless
       it has a time zone. One negative offset counts back from the end of each partition. A ``start`` of -2 or -1001
-      does so with a warning, because Kafka gives these another meaning. In a mapping, a negative offset stands for the
-      partition's beginning, so you can pass ``OFFSET_BEGINNING`` or a new group's committed offsets. Partitions that it
-      omits are read from their beginning, or to their end.
+      is refused, because Kafka gives these another meaning, and so is a Unix time. In a mapping, only those two
+      negative offsets are valid. They stand for the partition's beginning, so you can pass ``OFFSET_BEGINNING`` or a
+      new group's committed offsets. Partitions that it omits are read from their beginning, or to their end.
     - ``values``: how to decode record values. Pass ``"bytes"``, ``"text"``, ``"json"`` for Python objects, an Arrow
       schema for JSON objects, or an Avro schema (JSON or a ``dict``) for Avro values. A schema's fields become columns
       that replace ``value``. With ``"registry"``, each record carries the id of an Avro, Protobuf or JSON schema.

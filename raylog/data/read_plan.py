@@ -4,7 +4,6 @@ Planning resolves the bounds to fixed offsets, and then splits each partition's 
 bucket and unflushed records, which only the leader processes can serve.
 """
 
-import warnings
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, time
@@ -36,6 +35,8 @@ negative offset for all partitions counts back from their ends. A time is a date
 ``parse_time_ms`` accepts, and is in UTC unless it has a time zone."""
 _FROM_BEGINNING = (OFFSET_BEGINNING, OFFSET_INVALID)
 """librdkafka's special offsets for a partition's beginning, and for a partition without a committed offset."""
+_PLAUSIBLE_S = (1_262_304_000, 2_145_916_800)
+"""The years 2010 to 2037 in Unix seconds. This excludes 10**9 and 2**31 - 1, which programs use for "no limit"."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -95,23 +96,27 @@ def _offsets(
         return newest
     if isinstance(bound, int):
         if name == "start" and bound in _FROM_BEGINNING:
-            warnings.warn(
-                f"start={bound} counts {-bound} offsets back from the end of each partition, unlike Kafka's special "
-                "offset of that value: for the beginning, pass start='earliest'.",
-                stacklevel=4,
+            raise InvalidError(
+                f"start={bound} could be Kafka's special offset, or count back from the end: pass start='earliest' "
+                "for the beginning, or give each partition's offset in a mapping."
             )
-        if PLAUSIBLE_MS[0] <= bound <= PLAUSIBLE_MS[1] and all(bound > end for end in newest.values()):
-            meant = datetime.fromtimestamp(bound / 1000, UTC).isoformat(timespec="milliseconds")
-            warnings.warn(
-                f"{name}={bound} is an offset beyond the end of every partition: if you meant Unix milliseconds, pass "
-                f"{name}='{meant}'.",
-                stacklevel=4,
-            )
+        if all(bound > end for end in newest.values()):
+            _refuse_unix_time(bound, name)
         return {place: bound if bound >= 0 else end + bound for place, end in newest.items()}
     if isinstance(bound, Mapping):
         return _explicit_offsets(bound, name, newest)
     found = listed(_time_ms(bound, name))
     return {place: newest[place] if offset < 0 else offset for place, offset in found.items()}
+
+
+def _refuse_unix_time(offset: int, name: str) -> None:
+    for unit, unit_ms, (first, last) in ("milliseconds", 1, PLAUSIBLE_MS), ("seconds", 1000, _PLAUSIBLE_S):
+        if first <= offset <= last:
+            meant = datetime.fromtimestamp(offset * unit_ms / 1000, UTC).isoformat(timespec="milliseconds")
+            raise InvalidError(
+                f"{name}={offset} is an offset beyond the end of every partition: if you meant Unix {unit}, pass "
+                f"{name}='{meant}'."
+            )
 
 
 def _explicit_offsets(bound: Offsets, name: str, partitions: Mapping[Partition, int]) -> dict[Partition, int]:
@@ -125,10 +130,9 @@ def _explicit_offsets(bound: Offsets, name: str, partitions: Mapping[Partition, 
         raise InvalidError(f"{name} names partition {number!r} of topic {topic!r}, which is not part of this read.")
     # Kafka clients report "no offset" as -1 or -1001. Counting back from the end would silently skip records.
     if unclear := [offset for offset in found.values() if offset < 0 and offset not in _FROM_BEGINNING]:
-        warnings.warn(
-            f"The offset {unclear[0]} in {name} stands for the beginning of its partition: to count back from the end, "
-            f"pass one number for all partitions, as in {name}=-10.",
-            stacklevel=5,
+        raise InvalidError(
+            f"The offset {unclear[0]} in {name} is negative: pass 0 for the beginning of a partition. To count back "
+            f"from the end, pass one number for all partitions, as in {name}=-10."
         )
     return found
 

@@ -100,8 +100,6 @@ class Progress:
             self._start_group([(topic, number) for number in partitions], auto_offset_reset)
         self._positions = self.offsets
         """The offsets at which the next window starts."""
-        self._warned_beyond_end: set[int] = set()
-        """The partitions for which a warning has been logged that the stream's offset is beyond their end."""
         self._closed_s = float("-inf")
         """The monotonic time at which the previous window was closed."""
         self.is_caught_up = False
@@ -194,17 +192,21 @@ class Progress:
                     self._topic,
                     first,
                 )
-            if self._positions.get(partition, 0) > newest[partition] and partition not in self._warned_beyond_end:
-                self._warned_beyond_end.add(partition)
-                _logger.warning(
-                    "Partition %d of '%s' ends at offset %d, but the stream resumes at offset %d and skips all earlier "
-                    "records: to read them, stop the job and run 'raylog groups reset-offsets'",
-                    partition,
-                    self._topic,
-                    newest[partition],
-                    starts[partition],
-                )
+            if self._positions.get(partition, 0) > newest[partition]:
+                self._check_position(partition)
         return starts, {partition: max(newest[partition], start) for partition, start in starts.items()}
+
+    def _check_position(self, partition: int) -> None:
+        """Raise InvalidError if the stream would skip a partition's next records. An offset inside an open transaction
+        is valid."""
+        place = self._topic, partition
+        end = list_offsets(self._cluster, [place], LATEST, read_committed=False)[place]
+        if self._positions[partition] > end:
+            self._identity.check(self._cluster)  # a recreated topic has its own error
+            raise InvalidError(
+                f"Partition {partition} of '{self._topic}' ends at offset {end}, but the group's offset is "
+                f"{self._positions[partition]}, so the stream would skip records: run 'raylog groups reset-offsets'."
+            )
 
     def _after_gaps(self, starts: Offsets, ends: Offsets) -> Offsets:
         """Return the offsets from which a window's records are counted, so that a long gap takes only one window."""
@@ -298,8 +300,9 @@ def stream(
 
     If two programs stream the same topic with the same group, the older one gets FencedError when it commits.
 
-    Raises InvalidError for invalid arguments, an uncommitted previous window, or a topic that is deleted or recreated
-    while the stream runs. Raises RetryError if the cluster is unavailable.
+    Raises InvalidError for invalid arguments, an uncommitted previous window, a group offset beyond a partition's end,
+    or a topic that is deleted or recreated while the stream runs. Raises RetryError if the cluster is
+    unavailable.
     """
     check_arguments(read_args, stream, read_topic)
     cluster = cluster_of(bootstrap_servers, client_config)

@@ -186,10 +186,24 @@ def test_a_clients_marker_for_no_offset_skips_no_records(shared_cluster, new_top
         return reads.offsets(start, "latest").start[topic][0]
 
     assert first({topic: {0: OFFSET_INVALID}}) == first({topic: {0: OFFSET_BEGINNING}}) == 0
-    with pytest.warns(UserWarning, match="-1 in start stands for the beginning"):
-        assert first({topic: {0: -1}}) == 0
-    with pytest.warns(UserWarning, match="for the beginning, pass start='earliest'"):
-        assert first(OFFSET_BEGINNING) == 3
+    for start, remedy in (
+        ({topic: {0: -1}}, "-1 in start is negative"),
+        (OFFSET_BEGINNING, "pass start='earliest'"),
+        (START_MS, "Unix milliseconds, pass start='2023-11-14T22:13:20"),
+        (START_MS // 1000, "Unix seconds, pass start='2023-11-14T22:13:20"),
+    ):
+        with pytest.raises(InvalidError, match=remedy):
+            first(start)
+
+
+def test_client_settings_do_not_replace_a_streams_arguments(shared_cluster, new_topic) -> None:
+    topic, at = new_topic(), {"bootstrap_servers": shared_cluster.bootstrap}
+    for name, value in ("group.id", "shop"), ("bootstrap.servers", "127.0.0.1:1"):
+        with pytest.raises(InvalidError, match=f"{name}='{value}'"):
+            stream(topic, group="billing", client_config={name: value}, **at)
+    own = {"group.id": "a", "transactional.id": "a", "isolation.level": "read_committed", "enable.auto.commit": False}
+    cluster = cluster_of(shared_cluster.bootstrap, dict.fromkeys(own, "other"))
+    assert cluster._settings(own).items() >= own.items()
 
 
 def test_a_stream_rejects_a_start_immediately(shared_cluster, new_topic) -> None:

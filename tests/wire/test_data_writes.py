@@ -123,30 +123,15 @@ def test_offsets_are_committed_of_what_was_read_though_the_topic_grows(
     )
 
 
-def test_an_offset_beyond_the_end_of_one_partition_does_not_stall_the_others(
-    shared_cluster: InProcessCluster,
-    new_topic: Callable[..., str],
-    monkeypatch: pytest.MonkeyPatch,
-    caplog: pytest.LogCaptureFixture,
+def test_a_stream_refuses_an_offset_beyond_the_end(
+    shared_cluster: InProcessCluster, new_topic: Callable[..., str]
 ) -> None:
     topic = new_topic(PARTITIONS)
     kafka = cluster_of(shared_cluster.bootstrap, {})
-
-    def read_topic(topic: str, *, start: Bound, end: Bound, **_: object) -> SimpleNamespace:
-        return SimpleNamespace(_raylog_offsets=resolve(kafka, [topic], start, end, read_committed=True))
-
-    monkeypatch.setattr("raylog.data.streams.read_topic", read_topic)
+    fill(shared_cluster, topic, 10 * PARTITIONS)
     Progress(kafka, topic, GROUP, 1, 0.0, {}).commit({0: 25})
-    progress = Progress(kafka, topic, GROUP, 1000, 0.0, {})
-    for end, expected in ((10, []), (20, []), (30, [25, 26, 27, 28, 29])):
-        fill(shared_cluster, topic, 10 * PARTITIONS)
-        found = progress.next_window(gives_up=lambda: "planned again" in caplog.text)
-        assert found is not None
-        ends, dataset = found
-        assert ends == {**dict.fromkeys(range(PARTITIONS), end), 0: max(end, 25)}
-        read = offsets_of(dataset)
-        assert list(range(read.start[topic][0], read.end[topic][0])) == expected
-    assert caplog.text.count("the stream resumes at offset 25") == 1
+    with pytest.raises(InvalidError, match=r"ends at offset 10, but the group's offset is 25.*reset-offsets"):
+        Progress(kafka, topic, GROUP, 1000, 0.0, {}).next_window()
 
 
 def test_a_writer_that_nobody_holds_is_gone_with_its_connections(shared_cluster: InProcessCluster) -> None:
