@@ -120,14 +120,11 @@ class AvroResolution:
         writer: AvroTypes,
         latest: AvroTypes,
         versions: Callable[[], Iterable[AvroTypes]],
-        *,
-        is_quick: bool = False,
     ) -> None:
         """``versions`` fetches the subject's schemas, which reveal renames that the latest one no longer mentions.
 
-        It is called only if a record has both lost and gained a field, and with ``is_quick`` only if that has an alias.
+        It is called only if a record has both lost and gained a field.
         """
-        self._is_quick = is_quick
         self._writer = writer
         self._latest = latest
         self._versions = versions
@@ -192,7 +189,7 @@ class AvroResolution:
         places = matched(fields, [[one] for one in columns], {})
         left = [at for at in range(len(fields)) if at not in places]
         free = sorted(set(range(len(columns))).difference(places.values()))
-        if left and any(columns[at].aliases or not self._is_quick for at in free):
+        if left and free:
             former = {one for name in _names(written) | _names(wanted) for one in self._former_fields[name]}
             chains = [_chain(columns[at], former) for at in free]
             places |= {left[at]: free[to] for at, to in matched([fields[at] for at in left], chains, {}).items()}

@@ -1,13 +1,11 @@
 """Decodes a dataset's registered values whose schemas are older than their topic's latest schema.
 
-With ``follow_renames``, each value is read as the latest schema describes it. Otherwise fields are matched by name, and
-a warning names each field for which that loses a value or a default.
+Each value is read as the latest schema describes it, with renamed fields and defaults.
 """
 
-import warnings
 from collections.abc import Iterator
 from contextlib import suppress
-from functools import cache, cached_property, partial
+from functools import cached_property
 from typing import TYPE_CHECKING
 from uuid import UUID
 
@@ -17,7 +15,7 @@ import pyarrow.compute as pc
 
 from raylog.data.avro_resolution import ITEMS, AvroResolution, AvroTypes, Default, Path, with_default
 from raylog.data.registered import Registered
-from raylog.model.errors import InvalidError, RetryError
+from raylog.model.errors import InvalidError
 from raylog.protocol.varints import append_varint
 from raylog.registry.schema import AVRO, PROTOBUF, Resolved
 from raylog.values.avro_schema import AvroSchema
@@ -80,11 +78,7 @@ class _Topic:
         written = self._form.registry.resolved(id_)
         if written == self._latest or written.type != self._latest.type or written.type not in (AVRO, PROTOBUF):
             return writer
-        if self._form.follow_renames:
-            return (self._avro_reader if written.type == AVRO else self._protobuf_reader)(writer, written)
-        for change in self._avro_changes(written) if written.type == AVRO else self._protobuf_changes(writer, written):
-            warn_once(self._topic, change)
-        return writer
+        return (self._avro_reader if written.type == AVRO else self._protobuf_reader)(writer, written)
 
     def _with_defaults(self, reader: WriterSchema, values: pa.Array) -> pa.Array:
         for path, default in self._defaults.get(reader, {}).items():
@@ -102,19 +96,6 @@ class _Topic:
         self._defaults[reader] = found.defaults
         self._with_defaults(reader, pa.array([], self._form.fields))  # raises if a default does not fit its column
         return reader
-
-    def _avro_changes(self, written: Resolved) -> Iterator[str]:
-        compare = partial(AvroResolution, AvroTypes(written), self._latest_types, is_quick=True)
-        try:
-            found = compare(self._avro_versions)
-        except InvalidError, RetryError:  # a read by name does not depend on the subject's other versions
-            found = compare(tuple)
-        for path, former in found.renames.items():
-            place = _dotted((*path[:-1], former))
-            yield f"the Avro field '{place}' is now called '{path[-1]}', but older values do not reach that column"
-        for path, default in found.defaults.items():
-            if default.symbols is None:
-                yield f"older records lack the Avro field '{_dotted(path)}', and do not get its default"
 
     @cached_property
     def _latest_types(self) -> AvroTypes:
@@ -136,13 +117,6 @@ class _Topic:
             append_varint(prefix, number)
         return self._latest_schema.writer(bytes(prefix), 0)[0]
 
-    def _protobuf_changes(self, writer: WriterSchema, written: Resolved) -> Iterator[str]:
-        from raylog.data.protobuf_resolution import changes
-
-        name, before, latest = getattr(writer, "name", ""), _messages(written), self._latest_messages
-        if (indexes := latest.successor(name, before)) is not None:
-            yield from changes(before.by_indexes[before.indexes[name]], latest.by_indexes[indexes])
-
     @cached_property
     def _latest_messages(self) -> "Messages":
         return _messages(self._latest)
@@ -160,13 +134,3 @@ def _messages(schema: Resolved) -> "Messages":
 
 def _dotted(path: Path) -> str:
     return ".".join(path).replace(f".{ITEMS}", ITEMS)
-
-
-@cache
-def warn_once(topic: str, change: str) -> None:
-    """Warn once per process. Python's own record of warnings is reset whenever a library changes the filters."""
-    warnings.warn(
-        f"In topic '{topic}', {change}. Pass follow_renames=True to follow renames and fill in defaults, or "
-        "follow_renames=False to keep matching fields by name.",
-        stacklevel=1,
-    )

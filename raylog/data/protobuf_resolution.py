@@ -44,20 +44,3 @@ def _declared(messages: Sequence[Any], outer: Indexes) -> Iterator[tuple[Indexes
         if not message.GetOptions().map_entry:
             yield (*outer, at), message
             yield from _declared(message.nested_types, (*outer, at))
-
-
-def changes(written: Any, latest: Any, path: str = "", within: tuple[str, ...] = ()) -> Iterator[str]:
-    """Describe each field of the message ``written`` whose values end up in the wrong column, or in none, if fields are
-    matched by name."""
-    if written.full_name in within:
-        return
-    for field in written.fields:
-        now, namesake = latest.fields_by_number.get(field.number), latest.fields_by_name.get(field.name)
-        place = path if written.GetOptions().map_entry else f"{path}.{field.name}".removeprefix(".")
-        if now is not None and now.name != field.name:
-            yield f"the Protobuf field '{place}' is now called '{now.name}', but older values do not reach that column"
-        elif now is None and namesake is not None:
-            yield f"the Protobuf field '{place}' has a new number, but its column also gets the former field's values"
-        elif now is not None and now.message_type is not None and field.message_type is not None:
-            inner = f"{place}[]" if field.is_repeated else place
-            yield from changes(field.message_type, now.message_type, inner, (*within, written.full_name))

@@ -58,9 +58,9 @@ def read_topic(
       columns cannot tell a tombstone from a value whose fields are all null.
     - ``schema_registry``: the URL of an external schema registry, optionally with a user name and password. The
       default is the cluster's built-in registry.
-    - ``follow_renames``: how ``values="registry"`` reads records of older Avro and Protobuf schemas. True recognises
-      renamed fields by their aliases or numbers, and gives missing fields their defaults. False matches fields by name,
-      and leaves missing ones null. The default is like False, but warns if a rename or an Avro default is ignored.
+    - ``follow_renames``: how ``values="registry"`` reads records of older Avro and Protobuf schemas. By default, it
+      recognises renamed fields by their aliases or numbers, and gives missing fields their defaults. False matches
+      fields by name, and leaves missing ones null.
     - ``read_committed``: skip aborted transactions and stop before the first open transaction.
     - ``bootstrap_servers`` and ``client_config``: the cluster's address, and librdkafka settings such as credentials.
       They default to ``RAYLOG_BOOTSTRAP_SERVER`` and ``RAYLOG_PROPERTIES``, as for the ``raylog`` command.
@@ -83,7 +83,7 @@ def read_topic(
         raise InvalidError("tombstone_column= needs the records' values: add 'value' to columns.")
     cluster = cluster_of(bootstrap_servers, client_config)
     if isinstance(values, str) and values in FROM_REGISTRY:
-        values = Registered.of(topics, schema_registry, cluster, follow_renames=follow_renames)
+        values = Registered.of(topics, schema_registry, cluster, follow_renames=follow_renames is not False)
     elif follow_renames:
         raise InvalidError("follow_renames=True needs each record's own schema: pass values='registry', or omit it.")
     shown = Values(values, misfits, set(wanted) - {"value"}, tombstone_column)

@@ -9,7 +9,7 @@ import json
 import logging
 import re
 from collections.abc import Callable, Collection, Mapping
-from functools import cached_property, partial
+from functools import partial
 from typing import Any, Final, Literal
 
 import numpy as np
@@ -157,8 +157,7 @@ class Values:
             raise InvalidError(f"Invalid misfits={misfits!r}: use 'raise', 'drop' or 'column'.")
         self._misfits = misfits
         self._has_ids = isinstance(form, Registered)
-        self._compared = form if isinstance(form, Registered) and form.follow_renames is not False else None
-        """The format, if writer schemas must be compared with the latest ones."""
+        self._needs_topics = isinstance(form, Registered) and form.follow_renames and len(form.latest) != 1
         self._decode, fields = _decoder(form)
         if self._decode is not None and misfits == "column":
             fields.append(pa.field(_MISFIT, pa.binary()))
@@ -173,16 +172,12 @@ class Values:
         self.fields: Final = tuple(fields)
         """The columns that replace ``value``."""
 
-    @cached_property
-    def _comparing(self) -> RegisteredDecoder | None:
-        return RegisteredDecoder(self._compared) if self._compared else None
-
     @property
     def required_columns(self) -> Collection[str]:
         """The record columns required to decode or validate a value."""
         if self._decode is None:
             return () if self._tombstone_column is None else ("value",)
-        if self._compared and len(self._compared.latest) != 1:
+        if self._needs_topics:
             return ("topic", "value", "headers")
         return ("value", "headers") if self._has_ids else ("value",)
 
@@ -198,7 +193,8 @@ class Values:
         values = as_array(table["value"])
         named = with_ids(values, table["headers"].combine_chunks()) if self._has_ids else values
         topics = table["topic"] if "topic" in table.column_names else None
-        decoded, reasons = self._comparing(named, topics) if self._comparing else self._decode(named)
+        decode = self._decode
+        decoded, reasons = decode(named, topics) if isinstance(decode, RegisteredDecoder) else decode(named)
         misfits = sorted(reasons)
         if misfits and self._misfits == "raise":
             raise _misfit(table.slice(misfits[0], 1), reasons[misfits[0]])

@@ -1,10 +1,8 @@
-"""A dataset reads older records as fastavro and protobuf read them with the latest schema, or else warns."""
+"""A dataset reads older records as fastavro and protobuf read them with the latest schema."""
 
 import io
 import json
 import pickle
-import re
-import warnings
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from itertools import count
@@ -18,7 +16,6 @@ import pytest
 from google.protobuf import json_format
 from google.protobuf.message_factory import GetMessageClass
 
-from raylog.data.evolution import warn_once
 from raylog.data.registered import Registered
 from raylog.data.values import Values
 from raylog.model.errors import InvalidError
@@ -28,11 +25,6 @@ from tests.harness.schema_registry import avro
 
 MANY = 40
 """Enough records of one schema for the native decoders."""
-
-
-@pytest.fixture(autouse=True)
-def _new_process():
-    warn_once.cache_clear()
 
 
 class Source:
@@ -172,16 +164,10 @@ CHANGES = {
 
 
 @pytest.mark.parametrize("change", CHANGES)
-def test_a_change_is_followed_on_request_and_otherwise_warned_about_once(change):
-    schemas, value, expected, named = CHANGES[change]
+def test_a_change_is_followed_unless_fields_are_matched_by_name(change):
+    schemas, value, expected = CHANGES[change][:3]
     assert read(schemas, value) == expected
-    by_name = read(schemas, value, follow=False)
-    assert by_name != expected
-    with pytest.warns(UserWarning) as seen:
-        assert [read(schemas, value, follow=None) for _ in range(2)] == [by_name] * 2
-    texts = [str(one.message) for one in seen]
-    assert len(set(texts)) == len(texts)
-    assert any(re.search(f"topic 'orders'.*{named}.*follow_renames=True", text) for text in texts), texts
+    assert read(schemas, value, follow=False) != expected
 
 
 @pytest.mark.parametrize(
@@ -192,9 +178,8 @@ def test_a_change_is_followed_on_request_and_otherwise_warned_about_once(change)
         [proto("int32 a = 1; int32 gone = 2;"), proto("int64 a = 1; string b = 3;")],
     ],
 )
-def test_no_warning_if_nothing_is_lost(schemas):
-    with warnings.catch_warnings(action="error"):
-        assert read(schemas, ITEM, follow=None)["a"] == 1
+def test_an_unchanged_field_keeps_its_value(schemas):
+    assert read(schemas, ITEM)["a"] == 1
 
 
 def test_an_alias_counts_after_a_later_version_has_dropped_it():
@@ -204,8 +189,7 @@ def test_an_alias_counts_after_a_later_version_has_dropped_it():
 def test_a_read_by_name_does_not_need_access_to_the_subjects_versions():
     schemas = [record(a="int", x="int"), record(b=was("a"), z=was("y"))]
     with patch.object(Source, "ids_of", side_effect=InvalidError("Denied.")):
-        with pytest.warns(UserWarning, match="'a' is now called 'b'"):
-            assert read(schemas, {"a": 1, "x": 2}, follow=None) == {"b": None, "z": None}
+        assert read(schemas, {"a": 1, "x": 2}, follow=False) == {"b": None, "z": None}
         with pytest.raises(InvalidError, match="Denied"):
             read(schemas, {"a": 1, "x": 2})
 
@@ -261,7 +245,7 @@ def test_each_topic_follows_its_own_latest_schema():
     assert [(row["b"], row["c"]) for row in found] == [(None, 1), (1, None), (None, None), (None, 1)]
 
 
-@pytest.mark.parametrize("follow", [None, False, True])
+@pytest.mark.parametrize("follow", [False, True])
 def test_a_decoder_that_has_been_used_can_be_sent_to_a_worker(follow):
     values = decoder([OLD, NEW], follow)
     expected = decode(values, [])
