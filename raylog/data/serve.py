@@ -24,7 +24,7 @@ from raylog.model.runtime.extras import require_extra
 
 if TYPE_CHECKING:
     from ray.serve import Deployment
-    from ray.serve.config import AutoscalingContext
+    from ray.serve.config import AutoscalingContext, AutoscalingPolicy
 
 _SHUTDOWN_S: Final = 900
 """How long a replica that is being removed may take to finish its records. Serve's default is 20 s."""
@@ -71,19 +71,31 @@ def topic_deployment(
     )
     options.setdefault("graceful_shutdown_timeout_s", _SHUTDOWN_S)
     login = {"bootstrap_servers": bootstrap_servers, "client_config": client_config and dict(client_config)}
-    asked = {"topic": topic, "group": group, "records_per_replica": records_per_replica, **login}
-    policy = {"policy_function": f"{__name__}:{LagPolicy.__name__}", "policy_kwargs": asked}
-    scaling = {"min_replicas": min_replicas, "max_replicas": max_replicas, "policy": policy}
+    asked = {"topic": topic, "group": group, "records_per_replica": records_per_replica}
 
     def decorate(handler: Callable[..., Any]) -> "Deployment":
         require_extra("serve", __name__)
         from ray import serve
 
         replica = replica_class(handler, topic, group, login, queue)
+        scaling = {"min_replicas": min_replicas, "max_replicas": max_replicas, "policy": _lag_policy(asked, login)}
         chosen: dict[str, Any] = {"name": handler.__name__, "autoscaling_config": scaling, **options}
         return serve.deployment(**chosen)(replica)
 
     return decorate
+
+
+def _lag_policy(arguments: Mapping[str, Any], login: Mapping[str, Any]) -> "AutoscalingPolicy":
+    """Serve logs and publishes a policy's arguments, so the credentials are pickled with its class instead."""
+    from ray import cloudpickle
+    from ray.serve.config import AutoscalingPolicy
+
+    class AuthenticatedPolicy(LagPolicy):
+        def __init__(self, topic: str, group: str, records_per_replica: int) -> None:
+            super().__init__(topic, group, records_per_replica, **login)
+
+    public = {"policy_function": f"{__name__}:{LagPolicy.__name__}", "policy_kwargs": dict(arguments)}
+    return AutoscalingPolicy.from_serialized_policy_def(public, cloudpickle.dumps(AuthenticatedPolicy))
 
 
 def replica_class(

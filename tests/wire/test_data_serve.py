@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 from confluent_kafka import Message, Producer
 
-from raylog.data.serve import LagPolicy, ReplicaConsumer, replica_class
+from raylog.data.serve import LagPolicy, ReplicaConsumer, replica_class, topic_deployment
 from tests.harness.cluster import InProcessCluster
 from tests.harness.load import assert_eventually, start_at_earliest, until
 
@@ -61,6 +61,18 @@ def test_replicas_share_a_partition_and_grow_with_the_lag(
         producer.produce(topic, value)
     assert producer.flush(30) == 0
     until(lambda: policy(context) == (3, {}), "three replicas for 250 records")
+
+
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")  # of Ray, about its own settings
+def test_the_policy_has_the_credentials_but_serve_does_not_show_them(shared_cluster: InProcessCluster) -> None:
+    login = {"bootstrap_servers": shared_cluster.bootstrap, "client_config": {"sasl.password": "s3cret"}}
+    config = topic_deployment("orders", group=GROUP, **login)(lambda record: None)._deployment_config
+    config = type(config).from_proto_bytes(config.to_proto_bytes())  # as Serve's controller receives it
+    assert "s3cret" not in f"{config!r} {config.autoscaling_config.model_dump()}"
+    declared = config.autoscaling_config.policy
+    policy = declared.get_policy()(**declared.policy_kwargs)
+    policy._thread.shutdown()
+    assert policy._cluster.properties == login["client_config"]
 
 
 async def test_an_async_class_gets_each_record_between_its_own_lifecycle_methods(
