@@ -73,9 +73,7 @@ def write_topic(
 
     A ``timestamp`` column holds times, in UTC unless they have a time zone. Beside a binary ``value``, it may also hold
     whole Unix milliseconds of the years 1980 to 2099. If it is missing, null or 0, the record gets the time of the
-    write. The same happens, with a warning, for any other value, such as seconds or text, and for a time that the topic
-    would reject. The write also warns about records that have already expired. Checking times against the topic's
-    settings needs the permission DescribeConfigs, and is skipped without it.
+    write. Any other value, such as seconds or text, fails the write, and so does a time that the topic rejects.
 
     Raises RetryError, InvalidError or any error from computing the dataset. After an error nothing has been committed,
     unless the message says that the outcome is unknown.

@@ -28,7 +28,7 @@ from confluent_kafka import TopicPartition
 from raylog.client.cluster import Cluster
 from raylog.client.topic_identity import TopicIdentity
 from raylog.client.transactional_producer import STEP_S, TIMEOUT_MS_MAX, TransactionalProducer
-from raylog.data.record_times import TopicTimes, times_ms
+from raylog.data.record_times import times_ms
 from raylog.model.errors import InvalidError
 from raylog.values.column_types import is_list
 from raylog.values.schema_registry import VALUE_ID_HEADER
@@ -62,8 +62,6 @@ _WARNINGS: Final = {
     "confirm this, or value_format='json'.",
     b"null": "Rows whose 'value' is null are written as JSON objects, not as tombstones: pass value_format='json' to "
     "confirm this, or value_format='text'.",
-    b"time": "Column 'timestamp' has values that are neither times since 1970 nor plausible Unix milliseconds, so "
-    "those records get the time of the write: convert the column to a timestamp type, or drop it.",
     b"objects": "Column 'value' is written as a field of a JSON object, without the records' headers, timestamps and "
     "tombstones: pass value_format='json_value' to write the column itself, or value_format='json' to confirm this.",
     b"tombstone": "Rows whose fields are all null are written as values, not as tombstones, so their keys are not "
@@ -87,7 +85,6 @@ class TransactionWriter(TransactionalProducer):
         """Create the transactional producer, which fences any earlier producer with this transactional id. Raises
         RetryError or InvalidError."""
         super().__init__(cluster, transactional_id, timeout_ms=timeout_ms, **{"client.id": "raylog-data"})
-        self._times = TopicTimes(cluster)
 
     def write(
         self,
@@ -112,8 +109,6 @@ class TransactionWriter(TransactionalProducer):
         doubts = table.schema.metadata or {}
         for name in sorted(_WARNINGS.keys() & doubts):
             warnings.warn(_WARNINGS[name].format(doubts[name].decode()), stacklevel=1)
-        times = self._times.accepted(topic, table["timestamp"])
-        table = table.set_column(SCHEMA.get_field_index("timestamp"), "timestamp", times)
         produce, poll = self._producer.produce, self._producer.poll
         for batch in table.to_batches(_ROWS_PER_CHUNK):
             for key, value, headers, time_ms in zip(*(column.to_pylist() for column in batch.columns), strict=True):
@@ -172,7 +167,7 @@ def records_of(
     if "headers" in copied.column_names:
         headers = copied["headers"]
     if "timestamp" in copied.column_names:
-        times, doubts[b"time"] = times_ms(copied["timestamp"])
+        times = times_ms(copied["timestamp"])
     schema = SCHEMA.with_metadata({name: "" if about is True else about for name, about in doubts.items() if about})
     return pa.table({"key": keys, "value": values, "headers": headers, "timestamp": times}, schema=schema)
 

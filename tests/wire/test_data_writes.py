@@ -3,7 +3,6 @@
 import time
 import weakref
 from collections.abc import Callable, Iterator
-from contextlib import nullcontext
 from random import Random
 from types import SimpleNamespace
 
@@ -164,24 +163,16 @@ def test_nothing_is_there_of_a_write_that_fails(
     )
 
 
-@pytest.mark.parametrize(
-    ("age_days", "unit_ms", "settings", "warning", "is_kept"),
-    [
-        (1, 1, {}, None, True),
-        (1, 1000, {}, "plausible Unix milliseconds", False),
-        (8, 1, {}, "older than the retention", True),
-        (8, 1, {"retention.ms": "-1"}, None, True),
-        (-1, 1, {"message.timestamp.after.max.ms": "3600000"}, "does not accept some times", False),
-    ],
-)
-def test_a_timestamp_that_endangers_its_record_warns(
-    shared_cluster, new_topic, age_days, unit_ms, settings, warning, is_kept
-) -> None:
-    kafka, topic, began_ms = cluster_of(shared_cluster.bootstrap, {}), new_topic(1, **settings), int(time.time() * 1000)
-    stamp = (began_ms - age_days * 86_400_000) // unit_ms
-    records = records_of(pa.table({"value": [b"x"], "timestamp": [stamp]}))
-    with pytest.warns(UserWarning, match=warning) if warning else nullcontext():
+def test_a_record_gets_its_time_or_the_write_fails(shared_cluster, new_topic) -> None:
+    kafka, topic = cluster_of(shared_cluster.bootstrap, {}), new_topic(1, **{"message.timestamp.after.max.ms": "1000"})
+    yesterday_ms, tomorrow_ms = (int(time.time() + days * 86_400) * 1000 for days in (-1, 1))
+
+    def write(time_ms: int) -> None:
+        records = records_of(pa.table({"value": [b"x"], "timestamp": [time_ms]}))
         TransactionWriter(kafka, topic).write(lambda: [(topic, records)])
+
+    with pytest.raises(InvalidError, match=r"(?i)timestamp"):
+        write(tomorrow_ms)
+    write(yesterday_ms)
     assert_eventually(lambda: whole_log(kafka.bootstrap, topic, [0]), "the record is committed")
-    [(_, written_ms)] = [record.timestamp() for record in whole_log(kafka.bootstrap, topic, [0])]
-    assert written_ms == stamp if is_kept else began_ms <= written_ms <= time.time() * 1000
+    assert [record.timestamp()[1] for record in whole_log(kafka.bootstrap, topic, [0])] == [yesterday_ms]

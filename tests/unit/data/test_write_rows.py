@@ -71,9 +71,9 @@ def test_a_timestamp_column_supplies_the_records_timestamp(timestamp: Any, expec
     "timestamp",
     [1_700_000_000, 1_700_000_000.5, 17 * 10**14, 17 * 10**17, 202612010800, -1, "2026-12-01", True, date(1969, 1, 1)],
 )
-def test_a_value_that_is_not_clearly_a_time_gives_the_time_of_the_write(timestamp: Any) -> None:
-    records = records_of(pa.table({"value": [b""], "timestamp": [timestamp]}))
-    assert (records["timestamp"].to_pylist(), list(records.schema.metadata)) == ([None], [b"time"])
+def test_a_value_that_is_not_clearly_a_time_is_refused(timestamp: Any) -> None:
+    with pytest.raises(InvalidError, match="cast the column to a timestamp type"):
+        records_of(pa.table({"value": [b""], "timestamp": [timestamp]}))
 
 
 @pytest.mark.parametrize(
@@ -85,7 +85,7 @@ def test_a_value_that_is_not_clearly_a_time_gives_the_time_of_the_write(timestam
         ({"value": b"on", "timestamp": 0}, None, b"on", []),
         ({"value": None}, "json", b'{"value":null}', []),
         ({"value": None, "timestamp": 0.5}, None, b'{"value":null,"timestamp":0.5}', [b"null"]),
-        ({"value": None, "timestamp": 0.5}, "text", None, [b"time"]),
+        ({"value": None, "timestamp": float("nan")}, "text", None, []),
     ],
 )
 def test_an_ambiguous_value_warns_unless_its_format_is_given(row, value_format, value, warnings) -> None:
