@@ -74,8 +74,9 @@ def map_stream(
     ``model`` is a class as for ``Dataset.map_batches``. Each of the ``actors`` creates it once, with ``model_kwargs``,
     and calls it with batches of up to ``batch_size`` rows. ``actor_options`` are Ray's, such as ``num_gpus``.
 
-    As in Ray, a NumPy batch has floats in place of an integer column with nulls. A column that the model passes
-    through is nevertheless written with its original values, even if the model renames, filters or reorders it.
+    As in Ray, a NumPy batch has floats in place of an integer column with nulls. If floats would round the integers,
+    the column has Python integers and None instead. A column that the model passes through is written with its
+    original values, even if the model renames, filters or reorders it.
 
     The call runs until it is interrupted or, with ``until_caught_up``, until the topic has no new records. ``key``
     names the output column that supplies the record keys. The other arguments are as for ``stream``.

@@ -1,12 +1,13 @@
 """Gives a model a batch in NumPy's types, and restores the columns that the model passes through.
 
 NumPy cannot represent all of Arrow's values. An integer column with a null becomes floats, which round 64-bit ids, and
-dates, time zones and nested values change too. Models rely on those types, so they get Ray's usual conversion. Each
-such array also remembers its rows, even if the model renames, filters or reorders it. If its elements are unchanged in
-the model's output, the original Arrow values replace it.
+dates, time zones and nested values change too. Models rely on those types, so they get Ray's usual conversion. Only a
+column whose integers it would round has Python objects instead. Each inexact array also remembers its rows, even if
+the model renames, filters or reorders it. If its elements are unchanged in the model's output, the original Arrow
+values replace it.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
@@ -24,11 +25,33 @@ class _Source:
     """An input column that NumPy cannot represent exactly."""
 
     values: pa.ChunkedArray
-    is_operand: bool = False
-    """Whether the model has calculated floats from the column."""
 
     def to_numpy(self) -> Any:
+        if any(map(_has_large_integers, self.values.chunks)) and any(map(_has_null_integers, self.values.chunks)):
+            return np.fromiter(self.values.to_pylist(), object, len(self.values))
         return BlockAccessor.for_block(pa.table({"values": self.values})).to_numpy("values")
+
+
+def _integers_in(values: pa.Array) -> Iterator[pa.Array]:
+    """Yield the integer arrays within ``values``, at any depth."""
+    if pa.types.is_integer(values.type):
+        yield values
+    elif pa.types.is_struct(values.type):
+        for field in values.flatten():
+            yield from _integers_in(field)
+    elif pa.types.is_map(values.type):
+        yield from _integers_in(values.values)
+    elif is_list(values.type) or pa.types.is_fixed_size_list(values.type):
+        yield from _integers_in(values.flatten())
+
+
+def _has_large_integers(values: pa.Array) -> bool:
+    extremes = (extreme for each in _integers_in(values) for extreme in pc.min_max(each).as_py().values())
+    return any(abs(extreme or 0) >= EXACT_FLOAT_MAX for extreme in extremes)
+
+
+def _has_null_integers(values: pa.Array) -> bool:
+    return any(each.null_count for each in _integers_in(values))
 
 
 class _TracedArray(np.ndarray):
@@ -53,8 +76,6 @@ class _TracedArray(np.ndarray):
         return self.of(super().copy(order), self.source, self.rows)
 
     def __array_wrap__(self, array: Any, context: Any = None, return_scalar: bool = False, /) -> Any:
-        if self.source is not None and array.dtype.kind == "f":
-            self.source.is_operand = True
         plain = array.view(np.ndarray)
         return plain[()] if return_scalar else plain
 
@@ -68,9 +89,9 @@ class NumpyBatch:
         self.arrays: Any = BlockAccessor.for_block(rows).to_numpy()
         """The batch to pass to the model."""
         self._sources = {name: _Source(rows[name]) for name in rows.column_names if not _is_exact(rows[name])}
-        if is_traced:
-            for name, source in self._sources.items():
-                self.arrays[name] = _TracedArray.of(self.arrays[name], source, np.arange(len(rows)))
+        for name, source in self._sources.items():
+            array = source.to_numpy()
+            self.arrays[name] = _TracedArray.of(array, source, np.arange(len(rows))) if is_traced else array
 
     def to_arrow(self, output: Any) -> pa.Table:
         """Convert a batch that the model returned into a table."""
@@ -91,7 +112,7 @@ class NumpyBatch:
         sources = {name: each for name, each in self._sources.items() if pa.types.is_integer(each.values.type)}
         for name, source in sources.items():
             if name in columns and pa.types.is_float64(columns[name].type):
-                columns[name] = _integers_by_value(source, columns[name], sources.values())
+                columns[name] = _integers_by_value(source, columns[name])
         return columns
 
 
@@ -119,19 +140,14 @@ def _is_exact(column: pa.ChunkedArray) -> bool:
     return type_ in (pa.string(), pa.binary(), pa.bool_())
 
 
-def _integers_by_value(source: _Source, column: pa.ChunkedArray, sources: Iterable[_Source]) -> pa.ChunkedArray:
+def _integers_by_value(source: _Source, column: pa.ChunkedArray) -> pa.ChunkedArray:
     """Find the integers behind floats that have lost their rows, as in a model's loop. Returns the floats unless each
-    of them stands for exactly one integer, because the model may have reordered rows or mixed the ``sources``."""
-    floats = column.to_numpy()
-    if source.is_operand and (np.abs(floats) >= EXACT_FLOAT_MAX).any():  # id + 1 is the same float as id
+    of them is exactly one of the source's integers."""
+    integers = {each for each in source.values.drop_null().to_pylist() if abs(each) < EXACT_FLOAT_MAX}
+    floats = [None if np.isnan(number) else number for number in column.to_numpy().tolist()]
+    if not integers.issuperset(number for number in floats if number is not None):
         return column
-    integers: dict[float, set[int | None]] = {float(own): set() for own in source.values.drop_null().to_pylist()}
-    for integer in (integer for each in sources for integer in each.values.drop_null().to_pylist()):
-        integers.get(float(integer), set()).add(integer)
-    found = [{None} if np.isnan(number) else integers.get(number, set()) for number in floats.tolist()]
-    if any(len(each) != 1 for each in found):
-        return column
-    return pa.chunked_array([[integer for each in found for integer in each]], source.values.type)
+    return pa.chunked_array([[None if number is None else int(number) for number in floats]], source.values.type)
 
 
 def _is_same(one: Any, other: Any) -> bool:

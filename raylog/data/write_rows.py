@@ -69,10 +69,8 @@ _WARNINGS: Final = {
     b"unmarked": "The model's output lacks the column '{}', so tombstones are written as values and their keys are not "
     "deleted: return that column too.",
     b"keyless": "Some tombstones have no key, so they delete nothing: fill the column '{}' in those rows.",
-    b"float key": "The key column '{}' holds floats, so the key 7 is written as 7.0, to another partition: pass "
-    "batch_format='pyarrow' to keep integers beside nulls, or convert the column to text.",
     b"floats": "Column '{}' looks like integers that a NumPy batch turned into floats because of a null, which rounds "
-    "large ones: pass batch_format='pyarrow' to map_batches or map_stream.",
+    "large ones: pass batch_format='pyarrow' to map_batches.",
 }
 """A task's own warnings would not reach the caller, so it puts their keys into the metadata of its table. The
 metadata's values fill the placeholders."""
@@ -147,7 +145,7 @@ def records_of(
     if not len(table):  # an empty block may lack its columns
         return SCHEMA.empty_table()
     doubts: _Doubts = {}
-    keys = _keys(table, key, doubts)
+    keys = _keys(table, key)
     is_tombstone = None
     if tombstone_column is not None and (needs_tombstone_column or tombstone_column in table.column_names):
         is_tombstone = _tombstone_marks(table, tombstone_column)
@@ -183,14 +181,18 @@ def _column(table: pa.Table, name: str, purpose: str) -> pa.ChunkedArray:
     return table[name]
 
 
-def _keys(table: pa.Table, key: str | None, doubts: _Doubts) -> list[bytes | None]:
+def _keys(table: pa.Table, key: str | None) -> list[bytes | None]:
     if key is None and "key" not in table.column_names:
         return [None] * len(table)
     name = "key" if key is None else key
     column = _column(table, name, "use as the key")
     if pa.types.is_floating(column.type):
-        column = pc.if_else(pc.is_nan(column), None, column)  # NumPy's null
-        doubts[b"float key"] = column.null_count < len(column) and name
+        if not pc.all(column.is_null(nan_is_null=True)).as_py():
+            raise InvalidError(
+                f"The key column '{name}' holds floats, and 7.0 is another key than 7: cast it to integers or text. To "
+                "keep integers beside nulls, pass batch_format='pyarrow' to map_batches."
+            )
+        return [None] * len(table)  # NaN is NumPy's null
     return [to_bytes(each) for each in column.to_pylist()]
 
 

@@ -62,7 +62,6 @@ def test_nulls_that_became_nan_are_null() -> None:
         ({"key": ["a"], "n": [None], "gone": [False]}, {}, []),
         ({"key": [None], "n": [None]}, {}, []),
         ({"n": [None], "gone": [True]}, {"key": "n", "tombstone_column": "gone"}, [b"keyless"]),
-        ({"key": [7.0], "n": [1]}, {}, [b"float key"]),
         ({"n": [7.0, float("nan")]}, {}, [b"floats"]),
         ({"n": [2.0**60]}, {}, [b"floats"]),
         ({"n": [7.0, None]}, {}, []),
@@ -79,6 +78,7 @@ def test_a_doubtful_result_warns(columns: dict, options: dict, warnings: list[by
         ({"n": [1], "image": [b"\xff"]}, {}, "Column 'image' cannot be written as JSON"),
         ({"n": [1], "headers": [[{"key": "a", "value": b""}]]}, {}, "value_format='json_fields'"),
         ({"value": [1], "n": [1]}, {"value_format": "json_value"}, "would lose the column 'n'"),
+        ({"key": [7.0], "n": [1]}, {}, "key column 'key' holds floats"),
         ({"gone": ["no"]}, {"tombstone_column": "gone"}, "convert it to booleans"),
     ],
 )

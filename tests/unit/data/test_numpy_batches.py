@@ -71,18 +71,16 @@ def test_integers_survive_another_container(model: Any) -> None:
     assert written(model, [A, None, 2 * B]) == (as_json([A, None, 2 * B]), [])
 
 
-@pytest.mark.parametrize(
-    "model",
-    [
-        lambda batch: pd.DataFrame(batch).sort_values("rank")[["a"]],
-        lambda batch: {"a": np.where(batch["rank"] == 1, batch["b"], np.nan)},
-    ],
-    ids=["sorted", "from another column"],
-)
-def test_a_float_that_fits_several_integers_becomes_none_of_them(model: Any) -> None:
-    records = output_of(model, pa.table({"a": [A, B, None], "b": [None, B + 1, None], "rank": [2, 1, 3]}))
-    assert not any(isinstance(json.loads(value)["a"], int) for value in records["value"].to_pylist())
-    assert list(records.schema.metadata) == [b"floats"]
+@pytest.mark.parametrize("values", [[A, None, -(2**63)], [[A, None], None], [{"id": [{"n": B}, {"n": None}]}, None]])
+def test_a_model_sees_large_integers_exactly(values: list) -> None:
+    texts, _ = written(lambda batch: {"a": [repr(each) for each in batch["a"]]}, values)
+    assert texts == as_json([repr(each) for each in values])
+
+
+def test_large_integers_survive_a_sorted_data_frame() -> None:
+    rows = pa.table({"a": [A, B, None], "rank": [2, 1, 3]})
+    records = output_of(lambda batch: pd.DataFrame(batch).sort_values("rank")[["a"]], rows)
+    assert [json.loads(value)["a"] for value in records["value"].to_pylist()] == [B, A, None]
 
 
 def test_a_library_that_takes_only_plain_arrays_still_works() -> None:
@@ -104,12 +102,13 @@ def test_a_model_that_drops_only_the_mark_of_tombstones_is_warned(kept: slice, w
     assert [each for each in records.schema.metadata or () if each != b"tombstone"] == warnings
 
 
-def test_a_loop_that_skips_rows_keeps_the_integers_or_warns() -> None:
+def test_a_loop_that_skips_rows_keeps_the_integers() -> None:
     def loop(batch):
-        return {"a": [each for each in batch["a"] if not np.isnan(each)]}
+        return {"a": [each for each in batch["a"] if not pd.isna(each)]}
 
     assert written(loop, [7, None, A]) == (as_json([7, A]), [])
-    assert written(loop, [A, None, B])[1] == [b"floats"]
+    assert written(loop, [A, None, B]) == (as_json([A, B]), [])
+    assert written(loop, [7, None, 8]) == (["7", "8"], [])
 
 
 def test_a_model_calculates_with_floats_and_gets_plain_results() -> None:
@@ -128,7 +127,7 @@ def test_changes_in_place_are_written() -> None:
         return batch
 
     def increment(batch):
-        batch["a"] += 1
+        batch["a"][:1] += 1
         return batch
 
     def nested(batch):
@@ -137,7 +136,7 @@ def test_changes_in_place_are_written() -> None:
 
     assert written(assign, [7, None])[0] == ["0.5", "null"]
     assert written(nested, [{"id": 1}, None])[0] == ['{"id":2}', "null"]
-    assert written(increment, [A, None])[1] == [b"floats"]
+    assert written(increment, [A, None]) == (as_json([B, None]), [])
 
 
 def test_json_values_of_different_shapes_are_unchanged() -> None:
