@@ -37,7 +37,8 @@ class Embedder:
         tokens = self.model.run(None, {"input_ids": ids, "attention_mask": mask, "token_type_ids": 0 * ids})[0]
         pooled = (tokens * mask[:, :, None]).sum(axis=1, dtype=np.float32)
         vectors = pooled / np.linalg.norm(pooled, axis=1, keepdims=True)
-        return {"key": batch["key"], "text": batch["value"], "embedding": vectors}
+        is_deleted = np.array([text is None for text in batch["value"]])
+        return {"key": batch["key"], "text": batch["value"], "embedding": vectors, "_tombstone": is_deleted}
 
 
 if __name__ == "__main__":

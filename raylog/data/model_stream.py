@@ -31,7 +31,7 @@ from raylog.data.numpy_batches import NumpyBatch, table_of
 from raylog.data.read import read_topic
 from raylog.data.streams import OffsetReset, Progress, due_windows, stream_topics
 from raylog.data.write import OutputFormat
-from raylog.data.write_rows import Records, ValueFormat, records_of, with_unmarked_warning
+from raylog.data.write_rows import TOMBSTONE_COLUMN, Records, ValueFormat, records_of
 from raylog.model.errors import InvalidError
 
 if TYPE_CHECKING:
@@ -77,6 +77,8 @@ def map_stream(
     As in Ray, a NumPy batch has floats in place of an integer column with nulls. If floats would round the integers,
     the column has Python integers and None instead. A column that the model passes through is written with its
     original values, even if the model renames, filters or reorders it.
+
+    If the output has keys, the model must return the column that marks tombstones, which is ``_tombstone`` by default.
 
     The call runs until it is interrupted or, with ``until_caught_up``, until the topic has no new records. ``key``
     names the output column that supplies the record keys. The other arguments are as for ``stream``.
@@ -139,16 +141,24 @@ class ModelActor:
             self._traces_arrays = False  # some libraries, such as orjson, reject subclasses of NumPy's array
             tables = self._call(rows)
         records = [records_of(each, self._key, self._value_format, self._tombstone_column) for each in tables]
-        if tables and self._has_unmarked_tombstones(rows, tables):
-            records[0] = with_unmarked_warning(records[0], str(self._tombstone_column))
+        self._check_tombstones(rows, tables, records)
         return records
 
-    def _has_unmarked_tombstones(self, rows: pa.Table, tables: list[pa.Table]) -> bool:
-        """Return whether the model seems to have kept the rows of tombstones, but not the column that marks them."""
-        name = self._tombstone_column
-        if name not in rows.column_names or name in tables[0].column_names:
-            return False
-        return sum(map(len, tables)) == len(rows) and any(rows[name].to_pylist())
+    def _check_tombstones(self, rows: pa.Table, tables: list[pa.Table], records: list[pa.Table]) -> None:
+        """Raise InvalidError if the model's output ``tables`` would give deleted keys a value again."""
+        name = self._tombstone_column or TOMBSTONE_COLUMN
+        if name not in rows.column_names or not (count := sum(map(bool, rows[name].to_pylist()))):
+            return
+        if self._tombstone_column is not None and sum(map(len, tables)) <= len(rows) - count:
+            return  # the job asked for the column in order to skip these rows
+        if sum(each["value"].null_count for each in records) >= count:
+            return  # the model has made its own tombstones
+        for table, written in zip(tables, records, strict=True):
+            if {name, TOMBSTONE_COLUMN}.isdisjoint(table.column_names) and written["key"].null_count < len(written):
+                raise InvalidError(
+                    f"The model's output has keys but lacks the column '{name}', so tombstones would be written as "
+                    "values: return that column too, or pass tombstone_column=None to ignore deletes."
+                )
 
     def _call(self, rows: pa.Table) -> list[pa.Table]:
         if self._batch_format == "numpy":

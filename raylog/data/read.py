@@ -1,8 +1,8 @@
 """Implements ``read_topic``, which reads topics as a Ray Data dataset."""
 
-import warnings
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
+from types import EllipsisType
 from typing import Any
 
 import ray
@@ -15,7 +15,7 @@ from raylog.data.read_plan import Bound, ReadOffsets, plan_read, resolve
 from raylog.data.registered import Registered
 from raylog.data.topic_datasource import TopicDatasource
 from raylog.data.values import Form, Misfits, Values
-from raylog.data.write_rows import check_tombstone_column
+from raylog.data.write_rows import TOMBSTONE_COLUMN, check_tombstone_column
 from raylog.model.errors import InvalidError
 from raylog.model.settings.topic_config import FROM_REGISTRY
 
@@ -28,7 +28,7 @@ def read_topic(
     columns: Collection[str] | None = None,
     values: Form = "bytes",
     misfits: Misfits = "raise",
-    tombstone_column: str | None = None,
+    tombstone_column: str | EllipsisType | None = ...,
     schema_registry: str | None = None,
     follow_renames: bool | None = None,
     read_committed: bool = True,
@@ -54,8 +54,8 @@ def read_topic(
       that replace ``value``. With ``"registry"``, each record carries the id of an Avro, Protobuf or JSON schema.
     - ``misfits``: what to do with a record whose value cannot be decoded. ``"raise"`` fails the read, ``"drop"`` skips
       the record, and ``"column"`` keeps the raw value in a ``misfit`` column.
-    - ``tombstone_column``: the name of a boolean column to add, which is true for tombstones. Without it, a schema's
-      columns cannot tell a tombstone from a value whose fields are all null.
+    - ``tombstone_column``: the name of a boolean column to add, which is true for tombstones, or None for no column. By
+      default, a read with ``"json"`` or a schema adds ``_tombstone``, which every write turns back into tombstones.
     - ``schema_registry``: the URL of an external schema registry, optionally with a user name and password. The
       default is the cluster's built-in registry.
     - ``follow_renames``: how ``values="registry"`` reads records of older Avro and Protobuf schemas. By default, it
@@ -78,6 +78,9 @@ def read_topic(
         raise InvalidError(f"Records have no column '{min(unknown)}': choose from {', '.join(SCHEMA.names)}.")
     if not isinstance(follow_renames, bool | None):
         raise InvalidError(f"Invalid follow_renames={follow_renames!r}: use True or False.")
+    if tombstone_column is ...:
+        is_raw = isinstance(values, str) and values in ("bytes", "text")  # a null value is then unambiguous
+        tombstone_column = None if is_raw or "value" not in wanted else TOMBSTONE_COLUMN
     check_tombstone_column(tombstone_column)
     if tombstone_column is not None and "value" not in wanted:
         raise InvalidError("tombstone_column= needs the records' values: add 'value' to columns.")
@@ -95,25 +98,11 @@ def read_topic(
     source = TopicDatasource(replace(cluster), plan, wanted, shown, read_committed=read_committed)
     dataset: Any = ray.data.read_datasource(source, **read_args)
     dataset._raylog_offsets = ReadOffsets(start=offsets.start, end=offsets.end)
-    if isinstance(values, str) and values == "json" and "value" in wanted:
-        dataset.__class__ = JsonDataset
     return dataset  # type: ignore[no-any-return]
 
 
 def topic_names(topic: str | Sequence[str]) -> list[str]:
     return [topic] if isinstance(topic, str) else list(dict.fromkeys(topic))
-
-
-class JsonDataset(Dataset):
-    """A dataset whose ``value`` column holds Python objects, which Ray stores as pickles."""
-
-    def write_parquet(self, *args: Any, **kwargs: Any) -> None:
-        warnings.warn(
-            "values='json' gives Python objects, which Parquet stores as pickles that other programs cannot read: pass "
-            "values='text' to store the JSON, or an Arrow schema to store its fields.",
-            stacklevel=2,
-        )
-        super().write_parquet(*args, **kwargs)
 
 
 def offsets_of(dataset: Dataset) -> ReadOffsets:

@@ -5,20 +5,18 @@ With an Arrow schema, Arrow's JSON parser reads the values. Missing fields becom
 are ignored. A value that cannot be decoded as requested is called a misfit.
 """
 
-import json
 import logging
-import re
 from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from typing import Any, Final, Literal
 
 import numpy as np
-import orjson
 import pyarrow as pa
 import pyarrow.compute as pc
 from pyarrow.json import ParseOptions, ReadOptions, read_json
 
 from raylog.data.evolution import RegisteredDecoder
+from raylog.data.json_type import JsonType, json_array
 from raylog.data.registered import Registered
 from raylog.model.errors import InvalidError
 from raylog.model.settings.topic_config import BYTE_ORDER_MARK
@@ -137,7 +135,6 @@ Decode = Callable[[pa.Array], tuple[pa.Array, dict[int, str]]]
 """Returns the decoded values, and the reason for each failure by row index. Failures and tombstones decode to null."""
 
 _MISFIT: Final = "misfit"
-_LONG_NUMBER: Final = re.compile(rb"\d{19}")
 
 
 class Values:
@@ -243,9 +240,7 @@ def _decoder(form: Form) -> tuple[Decode | None, list[pa.Field]]:
         schema = AvroSchema(form)
         return partial(typed_struct_of, known=schema.fields, schema_of=schema.of_all), list(schema.fields)
     if form == "json":
-        from ray.data.extensions import ArrowPythonObjectType
-
-        return partial(_decoded, _objects), [pa.field("value", ArrowPythonObjectType())]
+        return partial(_decoded, json_array), [pa.field("value", JsonType())]
     if form == "text":
         return partial(_decoded, _texts), [pa.field("value", pa.string())]
     if form == "bytes":
@@ -262,22 +257,6 @@ def _decoded(convert: Callable[[pa.Array], pa.Array], values: pa.Array) -> tuple
 
 def _texts(values: pa.Array) -> pa.Array:
     return values.cast(pa.string())
-
-
-def _objects(values: pa.Array) -> pa.Array:
-    """Parse JSON values into Python objects."""
-    from ray.data.extensions import ArrowPythonObjectArray
-
-    return ArrowPythonObjectArray.from_objects(
-        [None if value is None else _object(value) for value in values.to_pylist()]
-    )
-
-
-def _object(value: bytes) -> Any:
-    """Parse a JSON value into a Python object. If the value contains a long number, use the standard ``json`` module,
-    because ``orjson`` turns integers beyond 64 bits into floats."""
-    found = orjson.loads(value)
-    return json.loads(value) if _LONG_NUMBER.search(value) else found
 
 
 def _misfit(record: pa.Table, reason: str) -> InvalidError:

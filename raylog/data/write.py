@@ -56,8 +56,9 @@ def write_topic(
     """Write a dataset to a topic in one transaction, preserving the order of rows with the same key.
 
     A binary ``value`` column is written unchanged, with the ``headers`` and ``timestamp`` columns. So is a text
-    ``value`` column beside only the columns that ``read_topic`` returns. Any other row becomes a JSON object. To choose
-    explicitly, set ``value_format``:
+    ``value`` column beside only the columns that ``read_topic`` returns. Beside those, the objects of
+    ``values="json"`` are written as JSON. Any other row becomes a JSON object. To choose explicitly, set
+    ``value_format``:
 
     - ``"text"``: the ``value`` column, unchanged.
     - ``"json"``: the whole row as a JSON object, without headers, and with the time of the write.
@@ -67,8 +68,8 @@ def write_topic(
     - ``"avro"``: the same columns, with the latest schema of the subject ``TOPIC-value``. The schema comes from the
       cluster's registry, or from the URL in ``schema_registry``.
 
-    ``key`` names the column that supplies the record key. ``tombstone_column`` names a boolean column, such as the one
-    that ``read_topic`` adds: a row in which it is true becomes a tombstone, and the column itself is not written.
+    ``key`` names the column that supplies the record key. A row whose column ``_tombstone`` is true becomes a
+    tombstone, and that column is not written. ``tombstone_column`` names another such column, which must exist.
     ``client_config`` holds librdkafka settings, including credentials.
 
     A ``timestamp`` column holds times, in UTC unless they have a time zone. Beside a binary ``value``, it may also hold

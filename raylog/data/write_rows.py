@@ -4,7 +4,8 @@ Serialisation runs in Ray Data tasks, so the writer only has to forward bytes.
 
 - A row *is a record* if its ``value`` column is binary, or is text beside only the columns that ``read_topic`` returns.
   Its value, ``headers`` and ``timestamp`` are then copied. Any other row becomes a JSON object, with the current time.
-  The caller's ``value_format`` overrides this choice.
+  The exception is a ``value`` of parsed JSON beside only those columns, which is written as with ``json_value``. The
+  caller's ``value_format`` overrides this choice.
 - The formats ``json_value``, ``json_fields`` and ``avro`` reverse the decoding of ``read_topic``. They encode only the
   value's columns, and copy the headers and the timestamp.
 - If the caller names a key column, that column also stays in the JSON object. Otherwise a column called ``key``
@@ -16,7 +17,6 @@ import warnings
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from decimal import Decimal
-from functools import reduce
 from typing import TYPE_CHECKING, Any, Final, Literal, get_args
 
 import numpy as np
@@ -28,6 +28,7 @@ from confluent_kafka import TopicPartition
 from raylog.client.cluster import Cluster
 from raylog.client.topic_identity import TopicIdentity
 from raylog.client.transactional_producer import STEP_S, TIMEOUT_MS_MAX, TransactionalProducer
+from raylog.data.json_type import JsonType
 from raylog.data.record_times import times_ms
 from raylog.model.errors import InvalidError
 from raylog.values.column_types import is_list
@@ -42,6 +43,8 @@ _FormatName = Literal["json", "text", "json_value", "json_fields", "avro"]
 ValueFormat = _FormatName | None
 """How a row becomes a record's value, as ``write_topic`` describes. With None, the columns decide."""
 
+TOMBSTONE_COLUMN: Final = "_tombstone"
+"""The column that marks tombstones in decoded rows, unless the read names another."""
 EXACT_FLOAT_MAX: Final = 2**53
 """Beyond this, a float64 cannot hold every integer."""
 _ROWS_PER_CHUNK: Final = 10_000
@@ -62,12 +65,6 @@ _WARNINGS: Final = {
     "confirm this, or value_format='json'.",
     b"null": "Rows whose 'value' is null are written as JSON objects, not as tombstones: pass value_format='json' to "
     "confirm this, or value_format='text'.",
-    b"objects": "Column 'value' is written as a field of a JSON object, without the records' headers, timestamps and "
-    "tombstones: pass value_format='json_value' to write the column itself, or value_format='json' to confirm this.",
-    b"tombstone": "Rows whose fields are all null are written as values, not as tombstones, so their keys are not "
-    "deleted: pass tombstone_column='deleted' to both the read and the write, and keep that column.",
-    b"unmarked": "The model's output lacks the column '{}', so tombstones are written as values and their keys are not "
-    "deleted: return that column too.",
     b"keyless": "Some tombstones have no key, so they delete nothing: fill the column '{}' in those rows.",
     b"floats": "Column '{}' looks like integers that a NumPy batch turned into floats because of a null, which rounds "
     "large ones: pass batch_format='pyarrow' to map_batches.",
@@ -146,19 +143,24 @@ def records_of(
         return SCHEMA.empty_table()
     doubts: _Doubts = {}
     keys = _keys(table, key)
-    is_tombstone = None
-    if tombstone_column is not None and (needs_tombstone_column or tombstone_column in table.column_names):
-        is_tombstone = _tombstone_marks(table, tombstone_column)
-        table = table.drop_columns(tombstone_column)
+    is_named = tombstone_column is not None and (needs_tombstone_column or tombstone_column in table.column_names)
+    is_decoded = TOMBSTONE_COLUMN in table.column_names
+    names = {str(tombstone_column)} if is_named else set()
+    is_tombstone: list[bool] | None = None
+    if names := names | ({TOMBSTONE_COLUMN} if is_decoded else set()):
+        is_tombstone = [any(marks) for marks in zip(*(_tombstone_marks(table, name) for name in names), strict=True)]
+        table = table.drop_columns(list(names))
         is_keyless = any(mark and each is None for mark, each in zip(is_tombstone, keys, strict=True))
         doubts[b"keyless"] = is_keyless and (key or "key")
     rows = _Rows(table, key, keys, is_tombstone, doubts)
-    if value_format == "text" or (value_format is None and _has_records(rows.restored)):
+    if value_format is None and _has_json_values(rows.restored, is_decoded=is_decoded):
+        values, copied = rows.as_json_values(keeps_nulls=is_tombstone is not None, keeps_text=True)
+    elif value_format == "text" or (value_format is None and _has_records(rows.restored)):
         values, copied = rows.unchanged(is_chosen=value_format is not None)
     elif value_format is None or value_format == "json":
         values, copied = rows.as_objects(is_chosen=value_format is not None)
     elif value_format == "json_value":
-        values, copied = rows.as_json_values()
+        values, copied = rows.as_json_values(keeps_nulls=is_named, keeps_text=False)
     else:
         values, copied = rows.as_fields(None if isinstance(value_format, str) else value_format)
     headers = times = [None] * len(table)
@@ -168,11 +170,6 @@ def records_of(
         times = times_ms(copied["timestamp"])
     schema = SCHEMA.with_metadata({name: "" if about is True else about for name, about in doubts.items() if about})
     return pa.table({"key": keys, "value": values, "headers": headers, "timestamp": times}, schema=schema)
-
-
-def with_unmarked_warning(records: pa.Table, tombstone_column: str) -> pa.Table:
-    """Make the write of these records warn that their rows have lost the column that marks tombstones."""
-    return records.replace_schema_metadata({**(records.schema.metadata or {}), b"unmarked": tombstone_column})
 
 
 def _column(table: pa.Table, name: str, purpose: str) -> pa.ChunkedArray:
@@ -243,22 +240,23 @@ class _Rows:
         if not is_chosen and "value" in names and _RECORD_COLUMNS.issuperset(names):
             value = table["value"]
             self._doubts[b"null"] = pa.types.is_null(value.type) or _is_numpy_null(value)
-            self._doubts[b"objects"] = _is_object(value.type)
         fields = table.select([name for name in names if name not in _RECORD_COLUMNS - {"value"}])
-        if not is_chosen and fields.column_names != ["value"]:
-            self._check_for_tombstones(fields)
         self._check_for_floats(fields)
         return self._encoded(rows, _json_object), pa.table({})
 
-    def as_json_values(self) -> tuple[Any, pa.Table]:
+    def as_json_values(self, *, keeps_nulls: bool, keeps_text: bool) -> tuple[Any, pa.Table]:
+        """With ``keeps_nulls``, an unmarked None is JSON's null instead of a tombstone. With ``keeps_text``, values that
+        still have their original text are not serialised again."""
         column = _column(self._table, "value", "write with value_format='json_value'")
         if others := set(self._table.column_names) - _RECORD_COLUMNS - {self._key}:
             raise InvalidError(
                 f"value_format='json_value' would lose the column '{min(others)}': drop it, or move it into 'value'."
             )
-        values = [None] * len(column) if _is_numpy_null(column) else column.to_pylist()
-        has_marks = self._is_tombstone is not None  # only the marks can tell JSON's null from a tombstone
-        encoded = self._encoded(values, lambda value: _json(value) if has_marks or value is not None else None)
+        if keeps_text and isinstance(column.type, JsonType):
+            encoded = self._encoded(column.combine_chunks().storage.to_pylist(), to_bytes)
+        else:
+            values = [None] * len(column) if _is_numpy_null(column) else column.to_pylist()
+            encoded = self._encoded(values, lambda value: _json(value) if keeps_nulls or value is not None else None)
         return encoded, _without_schema_ids(self.restored)
 
     def as_fields(self, avro: "AvroFormat | None") -> tuple[Any, pa.Table]:
@@ -270,7 +268,6 @@ class _Rows:
         ]
         is_only_key = avro is not None and self._key is not None and self._key not in (*declared, *of_record)
         fields = self._table.drop_columns([*of_record, *([self._key] if is_only_key else [])])
-        self._check_for_tombstones(fields)
         self._check_for_floats(fields)
         rows = fields.to_pylist() if fields.num_columns else [{}] * len(self._keys)
         values = self._encoded(rows, avro.encoder() if avro else _json_object)
@@ -279,19 +276,6 @@ class _Rows:
     def _encoded(self, rows: list[Any], encode: Callable[[Any], bytes | None]) -> list[bytes | None]:
         marks = self._is_tombstone or [False] * len(rows)
         return [None if is_tombstone else encode(row) for row, is_tombstone in zip(rows, marks, strict=True)]
-
-    def _check_for_tombstones(self, fields: pa.Table) -> None:
-        """Detect keyed rows that look like decoded tombstones, unless the caller marks tombstones.
-
-        A last column that is true may be the mark that the read has added.
-        """
-        if self._is_tombstone is None and fields.num_columns:
-            are_empty = [column.is_null(nan_is_null=True) for column in fields.columns]
-            if len(are_empty) > 1 and pa.types.is_boolean((last := fields.columns[-1]).type):
-                are_empty[-1] = last.fill_null(True)
-            is_empty = reduce(pc.and_, are_empty)
-            rows = pc.indices_nonzero(is_empty).to_pylist()
-            self._doubts[b"tombstone"] = any(self._keys[row] is not None for row in rows)
 
     def _check_for_floats(self, fields: pa.Table) -> None:
         self._doubts[b"floats"] = next((name for name in fields.column_names if _had_integers(fields[name])), False)
@@ -358,6 +342,24 @@ def _has_records(table: pa.Table) -> bool:
     return (_is_text(value) or pa.types.is_null(value)) and all(map(_is_record_column, types, types.values()))
 
 
+def _has_json_values(table: pa.Table, *, is_decoded: bool) -> bool:
+    """Return whether the rows are records whose ``value`` column holds parsed JSON.
+
+    ``is_decoded`` says that they come from a read with ``"json"`` or a schema. Raises InvalidError if it could be either.
+    """
+    types = {field.name: field.type for field in table.schema}
+    if (value := types.pop("value", None)) is None or not all(map(_is_record_column, types, types.values())):
+        return False
+    if _is_object(value) or (is_decoded and (pa.types.is_null(value) or _is_numpy_null(table["value"]))):
+        return True
+    if is_decoded and not (_is_binary(value) or _is_text(value)):
+        raise InvalidError(
+            f"Column 'value' has the type {value}, and could be a record's whole value or one of its fields: pass "
+            "value_format='json_value' to write the column itself, or 'json_fields' to write an object."
+        )
+    return False
+
+
 def _is_record_column(name: str, type_: pa.DataType) -> bool:
     """Return whether ``read_topic`` could have returned the column. Users' own columns can have the same names."""
     if pa.types.is_null(type_):
@@ -378,7 +380,7 @@ def _is_object(type_: pa.DataType) -> bool:
     """Return whether the type can be that of parsed JSON objects. Most of Ray's operations turn them into structs."""
     from ray.data.extensions import ArrowPythonObjectType  # Serve's replicas do not need Ray Data
 
-    return isinstance(type_, ArrowPythonObjectType) or pa.types.is_struct(type_)
+    return isinstance(type_, JsonType | ArrowPythonObjectType) or pa.types.is_struct(type_)
 
 
 def _is_binary(type_: pa.DataType) -> bool:

@@ -1,8 +1,9 @@
 """Passes random records through random operations into a writer, and compares the output with a plain Python model.
 
-Any twelve consecutive seeds cover each writer with each format.
+Any twelve consecutive seeds cover each writer with each format. A job with ``--defaults`` passes no option beyond its
+topics and its decoding.
 
-python -m tests.cluster.random_job SEED...
+python -m tests.cluster.random_job [--defaults] SEED...
 """
 
 import json
@@ -99,11 +100,15 @@ class Repeater:
         return {name: column[rows] for name, column in batch.items()} if isinstance(batch, dict) else batch.take(rows)
 
 
-def run_job(rng: Random, writer: str, source: str, output: str, value_format: Any) -> list[Operation]:
+def run_job(
+    rng: Random, writer: str, source: str, output: str, value_format: Any, *, has_options: bool
+) -> list[Operation]:
     """Copy ``source`` to ``output`` through random operations, and return these."""
     reading = {"values": FORMATS[value_format]}
-    writing = {"value_format": value_format}
-    if value_format in ("json_fields", "avro") or rng.random() < 0.5:
+    writing = {"value_format": value_format} if has_options else {}
+    if not has_options and value_format in ("json_fields", "avro"):
+        reading["columns"] = ["offset", "key", "value"]  # each row becomes a JSON object, which has no binary headers
+    if has_options and rng.random() < 0.5:
         reading["tombstone_column"] = writing["tombstone_column"] = "deleted"
     streaming = {**reading, **writing, "group": output, "until_caught_up": True}
     if writer == "map_stream":
@@ -131,7 +136,7 @@ def run_job(rng: Random, writer: str, source: str, output: str, value_format: An
     return [each._replace(keeps_order=False) if each.name == "sort" else each for each in operations]
 
 
-def check(topics: Topics, seed: int) -> None:
+def check(topics: Topics, seed: int, *, has_options: bool) -> None:
     rng = Random(seed)
     writer, value_format = ("write_topic", "stream", "map_stream")[seed % 3], list(FORMATS)[seed % 4]
     print(f"seed {seed}: {writer}, {value_format}", flush=True)
@@ -144,13 +149,16 @@ def check(topics: Topics, seed: int) -> None:
         encoded = topics.to_avro(source, AVRO, value) if is_avro else value and json.dumps(value)
         topics.produce(source, [{"key": key, "value": encoded, "headers": headers, "timestamp": time_ms}])
 
-    operations = run_job(rng, writer, source, output, value_format)
+    operations = run_job(rng, writer, source, output, value_format, has_options=has_options)
     for operation in operations:
         records = operation.on_records(records)
     written = topics.records(output, len(records), PARTITIONS)
-    decode = topics.from_avro if is_avro else from_json
+    decode = topics.from_avro if is_avro and has_options else from_json
     found = [(each.key(), decode(each), each.headers() or [], each.timestamp()[1]) for each in written]
     expected = [record[1:] for record in records]
+    if not has_options and value_format in ("json_fields", "avro"):
+        found = [each[:2] for each in found]
+        expected = [(each.key, each.value and {"offset": each.offset, **each.value}) for each in records]
     assert sorted(map(repr, found)) == sorted(map(repr, expected)), set(map(repr, found)) ^ set(map(repr, expected))
     for key in {record.key for record in records} - {None}:
         partition = (murmur2(key) & 0x7FFFFFFF) % PARTITIONS
@@ -162,5 +170,5 @@ def check(topics: Topics, seed: int) -> None:
 if __name__ == "__main__":
     with cluster_and_ray() as topics:
         warnings.filterwarnings("error", category=UserWarning, module="raylog")
-        for seed in sys.argv[1:]:
-            check(topics, int(seed))
+        for seed in filter(str.isdecimal, sys.argv[1:]):
+            check(topics, int(seed), has_options="--defaults" not in sys.argv)

@@ -30,3 +30,8 @@ def test_the_examples_of_the_guide_run_on_topics_with_keys_and_tombstones() -> N
 @pytest.mark.parametrize("first_seed", range(0, 24, 6))
 def test_random_jobs_write_what_plain_python_computes(first_seed: int) -> None:
     run("random_job", *range(first_seed, first_seed + 6))
+
+
+@pytest.mark.parametrize("first_seed", range(0, 12, 6))
+def test_random_jobs_need_no_options(first_seed: int) -> None:
+    run("random_job", "--defaults", *range(first_seed, first_seed + 6))

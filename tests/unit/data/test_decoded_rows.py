@@ -33,6 +33,12 @@ def test_a_tombstone_differs_from_a_null(form: Any, value_format: Any, value: by
     assert records_of(rows, None, value_format, "deleted")["value"].to_pylist() == [value, None]
 
 
+@pytest.mark.parametrize(("form", "value"), [("json", b"null"), (pa.schema([("a", pa.int64())]), b'{"a":null}')])
+def test_a_write_needs_no_option_to_keep_values_and_tombstones(form: Any, value: bytes) -> None:
+    values = [b'{"a":1}', value, None]
+    assert records_of(decoded(form, values, tombstone_column="_tombstone"))["value"].to_pylist() == values
+
+
 def test_a_new_value_loses_the_header_with_the_old_schema_id() -> None:
     headers = [{"key": "__value_schema_id", "value": b"\1"}, {"key": "trace", "value": b"1"}]
     records = records_of(pa.table({"a": [1], "headers": [headers]}), None, "json_fields")
@@ -55,10 +61,10 @@ def test_nulls_that_became_nan_are_null() -> None:
 @pytest.mark.parametrize(
     ("columns", "options", "warnings"),
     [
-        ({"key": ["a"], "n": [None]}, {}, [b"tombstone"]),
+        ({"key": ["a"], "n": [None]}, {}, []),
         ({"key": ["a"], "n": [None]}, {"value_format": "json"}, []),
         ({"key": ["a"], "n": [None], "m": [1]}, {}, []),
-        ({"key": ["a"], "n": [None], "gone": [True]}, {}, [b"tombstone"]),
+        ({"key": ["a"], "n": [None], "gone": [True]}, {}, []),
         ({"key": ["a"], "n": [None], "gone": [False]}, {}, []),
         ({"key": [None], "n": [None]}, {}, []),
         ({"n": [None], "gone": [True]}, {"key": "n", "tombstone_column": "gone"}, [b"keyless"]),
@@ -79,6 +85,7 @@ def test_a_doubtful_result_warns(columns: dict, options: dict, warnings: list[by
         ({"n": [1], "headers": [[{"key": "a", "value": b""}]]}, {}, "value_format='json_fields'"),
         ({"value": [1], "n": [1]}, {"value_format": "json_value"}, "would lose the column 'n'"),
         ({"key": [7.0], "n": [1]}, {}, "key column 'key' holds floats"),
+        ({"value": [1], "_tombstone": [False]}, {}, "whole value or one of its fields"),
         ({"gone": ["no"]}, {"tombstone_column": "gone"}, "convert it to booleans"),
     ],
 )

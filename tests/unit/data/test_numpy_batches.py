@@ -13,6 +13,7 @@ import pytest
 
 from raylog.data.model_stream import ModelActor
 from raylog.data.values import Values
+from raylog.model.errors import InvalidError
 
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")  # of Ray, about its own settings
 
@@ -95,11 +96,18 @@ def test_an_embedding_keeps_its_digits() -> None:
     assert written(lambda batch: batch, pa.array([[0.1, 0.2]], pa.list_(pa.float32()))) == (["[0.1,0.2]"], [])
 
 
-@pytest.mark.parametrize(("kept", "warnings"), [(slice(None), [b"unmarked"]), (slice(1), [])])
-def test_a_model_that_drops_only_the_mark_of_tombstones_is_warned(kept: slice, warnings: list[bytes]) -> None:
-    rows = pa.table({"key": ["a", "b"], "n": [1.5, None], "gone": [False, True]})
-    records = output_of(lambda batch: {"key": batch["key"][kept], "n": batch["n"][kept]}, rows, tombstone_column="gone")
-    assert [each for each in records.schema.metadata or () if each != b"tombstone"] == warnings
+@pytest.mark.parametrize(("name", "options"), [("_tombstone", {}), ("gone", {"tombstone_column": "gone"})])
+def test_keyed_output_must_keep_the_mark_of_tombstones(name: str, options: dict) -> None:
+    rows = pa.table({"key": ["a", "b"], "n": [1.5, None], name: [False, True]})
+    with pytest.raises(InvalidError, match=f"lacks the column '{name}'"):
+        output_of(lambda batch: {"key": batch["key"], "n": batch["n"]}, rows, **options)
+    assert output_of(lambda batch: batch, rows, **options)["value"].to_pylist() == [b'{"n":1.5}', None]
+    assert len(output_of(lambda batch: {"n": batch["n"]}, rows, **options)) == 2
+
+
+def test_a_model_may_skip_tombstones_by_a_named_column() -> None:
+    rows = pa.table({"key": ["a", "b"], "gone": [False, True]})
+    assert len(output_of(lambda batch: {"key": batch["key"][~batch["gone"]]}, rows, tombstone_column="gone")) == 1
 
 
 def test_a_loop_that_skips_rows_keeps_the_integers() -> None:
@@ -143,3 +151,5 @@ def test_json_values_of_different_shapes_are_unchanged() -> None:
     values = [b'{"a":1}', None, b'{"b":[%d]}' % 2**70]
     rows, _ = Values("json", "raise", ()).decode(pa.table({"value": values}))
     assert output_of(lambda batch: batch, rows, value_format="json_value")["value"].to_pylist() == values
+    for batch_format in "numpy", "pandas", "pyarrow":
+        assert output_of(lambda batch: batch, rows, batch_format)["value"].to_pylist() == values
