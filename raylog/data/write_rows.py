@@ -245,8 +245,8 @@ class _Rows:
         return self._encoded(rows, _json_object), pa.table({})
 
     def as_json_values(self, *, keeps_nulls: bool, keeps_text: bool) -> tuple[Any, pa.Table]:
-        """With ``keeps_nulls``, an unmarked None is JSON's null instead of a tombstone. With ``keeps_text``, values that
-        still have their original text are not serialised again."""
+        """With ``keeps_nulls``, an unmarked None is JSON's null instead of a tombstone. With ``keeps_text``, values
+        that still have their original text are not serialised again."""
         column = _column(self._table, "value", "write with value_format='json_value'")
         if others := set(self._table.column_names) - _RECORD_COLUMNS - {self._key}:
             raise InvalidError(
@@ -345,7 +345,8 @@ def _has_records(table: pa.Table) -> bool:
 def _has_json_values(table: pa.Table, *, is_decoded: bool) -> bool:
     """Return whether the rows are records whose ``value`` column holds parsed JSON.
 
-    ``is_decoded`` says that they come from a read with ``"json"`` or a schema. Raises InvalidError if it could be either.
+    ``is_decoded`` says that they come from a read with ``"json"`` or a schema. Raises InvalidError if ``value``
+    could also be a schema's field.
     """
     types = {field.name: field.type for field in table.schema}
     if (value := types.pop("value", None)) is None or not all(map(_is_record_column, types, types.values())):

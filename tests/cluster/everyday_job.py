@@ -1,4 +1,4 @@
-"""Runs the jobs that a new user writes first. Each must give the right records, or warn and name the remedy.
+"""Runs the jobs that a new user writes first. Each must give the right records, or fail and name the remedy.
 
 python -m tests.cluster.everyday_job
 """
@@ -8,8 +8,8 @@ import warnings
 from datetime import UTC, date, datetime
 from decimal import Decimal
 
+import duckdb
 import pyarrow as pa
-import pyarrow.parquet as pq
 import pytest
 import ray.data
 
@@ -44,41 +44,39 @@ def check_filters(topics: Topics) -> None:
 
 def check_nulls(topics: Topics) -> None:
     source, output = topics.new([*ORDERS, None]), topics.new()
-    rd.map_stream(source, Identity, group=output, output_topic=output, key="user", until_caught_up=True, **DECODED)
-    assert topics.pairs(output, 101)[:100] == [(b"7", order) for order in ORDERS]
-    with pytest.warns(UserWarning, match="batch_format='pyarrow'") as caught:
+    with pytest.warns(UserWarning, match="tombstones have no key"):
+        rd.map_stream(source, Identity, group=output, output_topic=output, key="user", until_caught_up=True, **DECODED)
+    assert topics.pairs(output, 101) == [*((b"7", order) for order in ORDERS), (None, None)]
+    with pytest.raises(InvalidError, match="key column 'user' holds floats"):
         rd.write_topic(rd.read_topic(source, **DECODED).map_batches(lambda batch: batch), output, key="user")
-    assert any("key column 'user' holds floats" in str(each.message) for each in caught)
 
 
 def check_arguments(topics: Topics) -> None:
     source = topics.new(ORDERS)
-    for arguments, warning in (
-        ({"start_offset": 90}, "read_topic ignores start_offset=: pass start= instead"),
+    for arguments, remedy in (
+        ({"start_offset": 90}, "read_topic does not take start_offset=: pass start= instead"),
         ({"colums": ["key"]}, "pass columns= instead"),
         ({"partitions": [0]}, "filter the rows"),
-        ({"start": 1_700_000_000_000}, r"pass start='2023-11-14T22:13:20.000\+00:00'"),
     ):
-        with pytest.warns(UserWarning, match=warning):
+        with pytest.raises(TypeError, match=remedy):
             rd.read_topic(source, **arguments)
     assert rd.read_topic(source, start="2023-11-14T22:13:20.000+00:00", override_num_blocks=1).count() == 100
-    with pytest.warns(UserWarning, match=r"stream ignores start_offset=.*reset-offsets"):
-        windows = rd.stream(source, group="arguments", start_offset=90)
-    assert next(windows).dataset.count() == 100
-    with pytest.warns(UserWarning, match="map_stream ignores actor=: pass actors="):
+    with pytest.raises(TypeError, match=r"stream does not take start_offset=.*reset-offsets"):
+        rd.stream(source, group="arguments", start_offset=90)
+    with pytest.raises(TypeError, match="map_stream does not take actor=: pass actors="):
         rd.map_stream(topics.new(), Identity, group="arguments", output_topic=source, until_caught_up=True, actor=2)
 
 
 def check_copies(topics: Topics) -> None:
     source = topics.new([ORDERS[1], None])
     marks = {"tombstone_column": "deleted"}
-    for values, remedy, reading, writing in (
-        ("json", "value_format='json_value'", {}, {"value_format": "json_value"}),
-        (FIELDS, "tombstone_column=", marks, marks),
+    for values, reading, writing in (
+        ("json", {}, {}),
+        ("json", {}, {"value_format": "json_value"}),
+        (FIELDS, {}, {}),
+        (FIELDS, marks, marks),
     ):
         output, reading = topics.new(), {"columns": ["key", "value"], "values": values, **reading}
-        with pytest.warns(UserWarning, match=remedy):
-            rd.write_topic(rd.read_topic(source, columns=["key", "value"], values=values), topics.new())
         rd.write_topic(rd.read_topic(source, **reading), output, **writing)
         assert topics.pairs(output, 2) == [(b"k", ORDERS[1]), (b"k", None)]
     output = topics.new()
@@ -90,12 +88,12 @@ def check_copies(topics: Topics) -> None:
 
 def check_warnings_of_later_blocks(topics: Topics) -> None:
     def two_blocks(_):
-        for amount in 1, None:
-            yield pa.table({"topic": ["x" * 2000], "key": ["a"], "amount": pa.array([amount], pa.int64())})
+        for amount in 1.5, 2.0**60:
+            yield pa.table({"topic": ["x" * 2000], "key": ["a"], "amount": [amount]})
 
     rows = ray.data.from_items([0])
     rows.context.target_max_block_size = 1000  # each row fills a block, but Ray merges their small records
-    with pytest.warns(UserWarning, match="tombstone_column="):
+    with pytest.warns(UserWarning, match="looks like integers"):
         rd.write_topic(rows.map_batches(two_blocks, batch_format="pyarrow"), topics.new(), value_format="json_fields")
 
 
@@ -114,9 +112,8 @@ def check_several_topics(topics: Topics) -> None:
 
 def check_new_groups(topics: Topics) -> None:
     source, latest = topics.new(ORDERS), {"auto_offset_reset": "latest"}
-    with pytest.warns(UserWarning, match="auto_offset_reset='latest'"):
-        windows = rd.stream(source, group="setting", client_config={"auto.offset.reset": "latest"})
-    assert next(windows).dataset.count() == 100
+    setting = {"auto.offset.reset": "latest"}
+    assert not list(rd.stream(source, group="setting", until_caught_up=True, client_config=setting))
     assert not list(rd.stream(source, group="latest", until_caught_up=True, **latest))
     topics.produce(source, [{"value": b"new"}])
     assert [row["value"] for row in next(rd.stream(source, group="latest", **latest)).dataset.take_all()] == [b"new"]
@@ -150,10 +147,8 @@ def check_avro(topics: Topics) -> None:
 def check_parquet(topics: Topics) -> None:
     source = topics.new([{"a": 1}])
     with tempfile.TemporaryDirectory() as folder:
-        with pytest.warns(UserWarning, match=r"pickles.*values='text'"):
-            rd.read_topic(source, values="json").write_parquet(f"{folder}/json")
-        rd.read_topic(source, values="text").write_parquet(f"{folder}/text")
-        assert pq.read_table(f"{folder}/text")["value"].to_pylist() == ['{"a": 1}']
+        rd.read_topic(source, values="json").write_parquet(folder)
+        assert duckdb.sql(f"SELECT value FROM '{folder}/*.parquet'").fetchall() == [('{"a": 1}',)]
 
 
 def check_large_records(topics: Topics) -> None:

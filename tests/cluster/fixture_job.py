@@ -81,16 +81,16 @@ def check_registry(producer, url):
     assert producer.flush(30) == 0
     for registry in None, url:
         payments = rd.read_topic("payments", columns=["value"], values="registry", schema_registry=registry)
-        assert payments.take_all() == [{"amount": 5}]
+        assert payments.take_all() == [{"amount": 5, "_tombstone": False}]
 
 
 def check_renames(url):
     SchemaRegistryClient({"url": url}).register_schema("payments-value", Schema(RENAMED_ORDER, "AVRO"))
-    options = {"columns": ["value"], "values": "registry"}
+    options = {"columns": ["value"], "values": "registry", "tombstone_column": None}
     followed = [{"total": 5, "currency": "EUR"}]
-    assert rd.read_topic("payments", **options).take_all() == [{"total": None, "currency": None}]
-    assert rd.read_topic("payments", follow_renames=True, **options).take_all() == followed
-    window = next(rd.stream("payments", group="renames", window_s=0, follow_renames=True, **options))
+    assert rd.read_topic("payments", follow_renames=False, **options).take_all() == [{"total": None, "currency": None}]
+    assert rd.read_topic("payments", **options).take_all() == followed
+    window = next(rd.stream("payments", group="renames", window_s=0, **options))
     assert window.dataset.take_all() == followed
     with pytest.raises(InvalidError, match="pass values='registry'"):
         rd.read_topic("payments", follow_renames=True)

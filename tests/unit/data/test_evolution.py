@@ -116,40 +116,36 @@ def message(text, value, id_):
 OLD, NEW = record("Item", a="int"), record("Item", b=was("a"), c=default("int", 7))
 ITEM, FOLLOWED = {"a": 1}, {"b": 1, "c": 7}
 CHANGES = {
-    "alias": ([record(amount="int"), record(total=was("amount"))], {"amount": 5}, {"total": 5}, "'amount'.*'total'"),
-    "default": ([record(a="int"), record(a="int", b=default("string", "EUR"))], ITEM, {"a": 1, "b": "EUR"}, "'b'"),
-    "nested": ([record(x=OLD), record(y=was("x", type_=NEW))], {"x": ITEM}, {"y": FOLLOWED}, "'y.c'"),
-    "list": ([record(x=listed(OLD)), record(x=listed(NEW))], {"x": [ITEM]}, {"x": [FOLLOWED]}, r"'x\[\].a'"),
-    "map": ([record(x=mapped(OLD)), record(x=mapped(NEW))], {"x": {"k": ITEM}}, {"x": {"k": FOLLOWED}}, r"'x\[\].c'"),
+    "alias": ([record(amount="int"), record(total=was("amount"))], {"amount": 5}, {"total": 5}),
+    "default": ([record(a="int"), record(a="int", b=default("string", "EUR"))], ITEM, {"a": 1, "b": "EUR"}),
+    "nested": ([record(x=OLD), record(y=was("x", type_=NEW))], {"x": ITEM}, {"y": FOLLOWED}),
+    "list": ([record(x=listed(OLD)), record(x=listed(NEW))], {"x": [ITEM]}, {"x": [FOLLOWED]}),
+    "map": ([record(x=mapped(OLD)), record(x=mapped(NEW))], {"x": {"k": ITEM}}, {"x": {"k": FOLLOWED}}),
     "union": (
         [record(x=["null", OLD], y=["null", "Item"]), record(x=[NEW, "null"], y=["null", "Item"])],
         {"x": ITEM, "y": None},
         {"x": FOLLOWED, "y": None},
-        "'x.a'",
     ),
     "empty record": (
         [record(a="int", x=["null", record("Item")]), record(a="int", x=["null", record("Item", c=default("int", 7))])],
         {"a": 1, "x": {}},
         {"a": 1, "x": {"c": 7}},
-        "'x.c'",
     ),
-    "swap": ([record(a="int", b="int"), record(a=was("b"), b=was("a"))], {"a": 1, "b": 2}, {"a": 2, "b": 1}, "'a'"),
-    "reused name": ([record(a="int"), record(a=default("int", 0), b=was("a"))], ITEM, {"a": 0, "b": 1}, "'a'.*'b'"),
-    "all aliases": ([record(a="int"), record(c=was("a", "b"))], ITEM, {"c": 1}, "'a'.*'c'"),
-    "chain": ([record(a="int"), record(b=was("a")), record(c=was("b")), record(d=was("c"))], ITEM, {"d": 1}, "'d'"),
-    "number": ([proto("int32 amount = 1;"), proto("int32 total = 1;")], {"amount": 5}, {"total": 5}, "'amount'"),
+    "swap": ([record(a="int", b="int"), record(a=was("b"), b=was("a"))], {"a": 1, "b": 2}, {"a": 2, "b": 1}),
+    "reused name": ([record(a="int"), record(a=default("int", 0), b=was("a"))], ITEM, {"a": 0, "b": 1}),
+    "all aliases": ([record(a="int"), record(c=was("a", "b"))], ITEM, {"c": 1}),
+    "chain": ([record(a="int"), record(b=was("a")), record(c=was("b")), record(d=was("c"))], ITEM, {"d": 1}),
+    "number": ([proto("int32 amount = 1;"), proto("int32 total = 1;")], {"amount": 5}, {"total": 5}),
     "swapped numbers": (
         [proto("int32 a = 1; int32 b = 2;"), proto("int32 b = 1; int32 a = 2;")],
         {"a": 1, "b": 2},
         {"a": 2, "b": 1},
-        "'a'.*'b'",
     ),
-    "other number": ([proto("int32 a = 1;"), proto("int32 a = 2;")], ITEM, {"a": 0}, "'a' has a new number"),
+    "other number": ([proto("int32 a = 1;"), proto("int32 a = 2;")], ITEM, {"a": 0}),
     "map of messages": (
         [proto(f"message {one} {{ int32 {one.lower()} = 1; }} map<string, {one}> x = 1;") for one in "AB"],
         {"x": {"k": ITEM}},
         {"x": {"k": {"b": 1}}},
-        r"'x\[\].a'",
     ),
     "renamed message": (
         [
@@ -158,14 +154,13 @@ CHANGES = {
         ],
         ITEM,
         {"b": 1},
-        "'a'.*'b'",
     ),
 }
 
 
 @pytest.mark.parametrize("change", CHANGES)
 def test_a_change_is_followed_unless_fields_are_matched_by_name(change):
-    schemas, value, expected = CHANGES[change][:3]
+    schemas, value, expected = CHANGES[change]
     assert read(schemas, value) == expected
     assert read(schemas, value, follow=False) != expected
 
