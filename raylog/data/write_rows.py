@@ -349,7 +349,11 @@ def _has_json_values(table: pa.Table, *, is_decoded: bool) -> bool:
     could also be a schema's field.
     """
     types = {field.name: field.type for field in table.schema}
-    if (value := types.pop("value", None)) is None or not all(map(_is_record_column, types, types.values())):
+    if (value := types.pop("value", None)) is None:
+        return False
+    if pa.types.is_integer(types.get("timestamp", pa.null())) and (is_decoded or isinstance(value, JsonType)):
+        del types["timestamp"]  # a job may have converted the records' times to Unix milliseconds
+    if not all(map(_is_record_column, types, types.values())):
         return False
     if _is_object(value) or (is_decoded and (pa.types.is_null(value) or _is_numpy_null(table["value"]))):
         return True

@@ -143,7 +143,7 @@ def test_a_users_own_columns_stay_json_with_the_time_of_the_write(row: dict[str,
 
 
 def test_a_block_without_any_value_has_deleted_keys_only_if_it_looks_like_records() -> None:
-    assert written([{"key": b"a", "value": None, "offset": 7, "timestamp": 7}]) == [(b"a", None)]
+    assert written([{"key": b"a", "value": None, "offset": 7, "timestamp": 1_700_000_000_007}]) == [(b"a", None)]
     assert written([{"user": "a", "value": None}], "user") == [(b"a", b'{"user":"a","value":null}')]
 
 
