@@ -9,7 +9,7 @@ from typing import Annotated
 
 import typer
 
-from raylog.cli.options import Json, Yes, confirm, on_cluster, require_rate_unit
+from raylog.cli.options import Json, Yes, confirm, on_cluster
 from raylog.cli.output import note, print_json, print_rows, print_table
 from raylog.client.access import (
     NO_LIMIT,
@@ -36,7 +36,7 @@ from raylog.model.client_quotas import (
     REQUEST_TIME,
 )
 from raylog.model.errors import InvalidError
-from raylog.model.text.text_files import text_of
+from raylog.model.text.quantities import require_rate_unit
 
 users = typer.Typer(
     help="Manage SCRAM users, on clusters that require authentication ('raylog serve --sasl').", no_args_is_help=True
@@ -86,7 +86,10 @@ def _password(name: str) -> str:
     if sys.stdin.isatty():
         password = str(typer.prompt(f"Password for '{name}'", hide_input=True, confirmation_prompt=True, err=True))
     else:
-        password = text_of(sys.stdin.buffer.readline(), "The password").rstrip("\n")
+        # A guessed encoding would set another password than the user has typed.
+        password = sys.stdin.buffer.readline().decode("utf-8-sig", "replace").rstrip("\r\n")
+        if "\N{REPLACEMENT CHARACTER}" in password or "\0" in password:
+            raise InvalidError("The password is in another encoding: pass it as UTF-8.")
     if not password:
         raise InvalidError("The password is empty: enter one, or pass it on standard input.")
     return password

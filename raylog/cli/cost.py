@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 import typer
 
 from raylog.cli.cost_show import show
-from raylog.cli.options import Cloud, CloudRegion, Json, Prices, require_rate_unit, seconds_of
+from raylog.cli.options import Cloud, CloudRegion, Json, Prices, seconds_of
 from raylog.cli.output import note, print_json, print_table, say
 from raylog.costs.bill import Bill, Load, causes_as_json
 from raylog.costs.prices import SHIPPED, Arch, PriceFile, Region, load
 from raylog.model.errors import InvalidError
-from raylog.model.text.quantities import parse_rate_bytes_s, parse_size_bytes
+from raylog.model.text.quantities import parse_rate_bytes_s, parse_size_bytes, require_rate_unit
 from raylog.model.wal_kinds import EXAMPLE_WAL_URLS, WAL_KINDS
 
 if TYPE_CHECKING:

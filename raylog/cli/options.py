@@ -7,7 +7,6 @@ import sys
 from collections.abc import Callable, Mapping
 from functools import partial, wraps
 from inspect import Parameter, Signature, iscoroutine, signature
-from math import inf
 from pathlib import Path
 from typing import Annotated, Any, Final, NamedTuple
 
@@ -22,7 +21,7 @@ from raylog.client.properties_file import read_properties_file
 from raylog.client.times import EXAMPLES, LOCAL, parse_time_ms
 from raylog.model.errors import InvalidError
 from raylog.model.runtime.clock import SystemClock
-from raylog.model.text.quantities import UNCLEAR_IF_LONG, has_unit, parse_duration_s, parse_rate_bytes_s, plain_setting
+from raylog.model.text.quantities import UNCLEAR_IF_LONG, parse_duration_s, plain_setting
 from raylog.protocol.client.properties import ClientProperties
 
 Command = Callable[..., Any]
@@ -255,19 +254,6 @@ def seconds_of(text: str, option: str) -> int:
     if (seconds := parse_duration_s(text, refusing=UNCLEAR_IF_LONG) or 0) < 1:
         raise InvalidError(f"'{text}' is not a duration for {option}: write it as 72h, with min, h, d, w, months or y.")
     return round(seconds)
-
-
-def require_rate_unit(text: str | None, option: str, *, is_kafka_limit: bool = False) -> None:
-    """Refuse a rate of bytes without a unit, such as 300, which may mean bytes or megabytes. Kafka's tools take limits
-    in plain bytes, so such a limit needs a unit only below 1024."""
-    if (
-        text is not None
-        and 0 < (parse_rate_bytes_s(text) or 0) < (1024 if is_kafka_limit else inf)
-        and not has_unit(text)
-    ):
-        number, _, period = (part.strip() for part in text.partition("/"))
-        per = f"/{period or 's'}"
-        raise InvalidError(f"{option} {text} has no unit: write {number}MiB{per}, or {number}B{per} for bytes.")
 
 
 def settings_in(texts: list[str] | None, option: str) -> dict[str, str]:

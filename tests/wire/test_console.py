@@ -289,6 +289,7 @@ def test_quotas_are_set_and_removed(browser: Browser) -> None:
     browser.ask("POST", "/quotas", {"entity": etl, "produce": "10MiB", "consume": ""})
     assert browser.ask("GET", "/quotas") == [{"entity": etl, "produce": 10 << 20, "consume": None}]
     assert "'fast'" in browser.ask("POST", "/quotas", {"entity": etl, "produce": "fast"}, fails=400)
+    assert "300 has no unit" in browser.ask("POST", "/quotas", {"entity": etl, "produce": "300"}, fails=400)
     browser.ask("POST", "/quotas", {"entity": etl, "cpu": "12.5", "mutations": "3"})
     browser.ask("POST", "/quotas", {"entity": etl, "mutations": ""})
     assert browser.ask("GET", "/quotas") == [{"entity": etl, "produce": 10 << 20, "consume": None, "cpu": 12.5}]

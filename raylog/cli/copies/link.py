@@ -9,13 +9,13 @@ from typing import Annotated, Any
 import typer
 
 from raylog.cli.copies.link_text import show_cancellation, show_links, show_plan
-from raylog.cli.options import TIME_HELP, Json, confirm, on_cluster, require_rate_unit, seconds_option, time_of
+from raylog.cli.options import TIME_HELP, Json, confirm, on_cluster, seconds_option, time_of
 from raylog.cli.output import note, note_until_done, print_json
 from raylog.client.cluster import Cluster
 from raylog.client.controller import links_of, order_link
 from raylog.client.properties import PROPERTIES_VARIABLE, properties_of
 from raylog.model.errors import InvalidError, RetryError
-from raylog.model.text.quantities import parse_rate_bytes_s
+from raylog.model.text.quantities import parse_rate_bytes_s, require_rate_unit
 from raylog.protocol.client.properties import ALIASES
 
 link = typer.Typer(help="Migrate topics from another Kafka cluster while clients keep running.", no_args_is_help=True)

@@ -301,10 +301,10 @@ def _librdkafka_consumer(cluster: Cluster, group: str | None, level: str, from_b
     return cluster.consumer(
         {
             # librdkafka requires a group id. The placeholder is never used to join or commit.
-            "group.id": group or "raylog-cli-none",
+            "group.id": group or cluster.properties.get("group.id", "raylog-cli-none"),
             "auto.offset.reset": "earliest" if from_beginning else "latest",
             "enable.auto.offset.store": False,
-            "enable.auto.commit": group is not None,
+            "enable.auto.commit": group is not None and cluster.properties.get("enable.auto.commit", True),
             "isolation.level": level,
             "enable.partition.eof": True,
             "allow.auto.create.topics": False,

@@ -6,6 +6,7 @@ from raylog.client.access import NO_LIMIT, alter_quotas, known_quotas, limit_of
 from raylog.console.registry import ApiRequest, Page, handles
 from raylog.model.client_quotas import CONNECTIONS, FETCHED_BYTES, MUTATIONS, PRODUCED_BYTES, REQUEST_TIME
 from raylog.model.errors import InvalidError
+from raylog.model.text.quantities import require_rate_unit
 
 PAGE = Page(name="quotas", title="Quotas", order=60)
 
@@ -38,6 +39,8 @@ def change(request: ApiRequest) -> Any:
         raise InvalidError("Rates must be strings, such as '10MiB'.")
     if not texts:
         raise InvalidError("Enter or change at least one limit.")
+    for name in _KEYS:
+        require_rate_unit(texts.get(name), f"The {name} limit", is_kafka_limit=True)
     changes = {_ALL_KEYS[name]: limit_of(_ALL_KEYS[name], text or NO_LIMIT) for name, text in texts.items()}
     if request.body.get("is_new"):
         present = {key for known, values in known_quotas(request.cluster) if known == entity for key in values}

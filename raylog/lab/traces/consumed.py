@@ -19,13 +19,15 @@ _PRODUCED_OF_PAIR: Final = re.compile(
     r"\b(in(coming|bound|put)?|ingress|receive[d]?|rx|produc(e[dr]?s?|tion)|writ(es?|ten)|requests?)\b"
 )
 _EXTREME: Final = re.compile(r"\b(min(imum)?|max(imum)?|peak|p\d{2,3})\b")
-_STATISTIC: Final = re.compile(rf"{_EXTREME.pattern}|\b(avg|average|mean|median)\b|\W")
+_MIDDLE: Final = re.compile(r"\b(avg|average|mean|median)\b")
+_STATISTIC: Final = re.compile(rf"{_EXTREME.pattern}|{_MIDDLE.pattern}|\W")
+_BETWEEN_BROKERS: Final = re.compile(r"\b(replicat(ion|ed)|reassignment)\b")
 _REMEDY: Final = "export only the produced traffic, or choose its column with --set trace.column=NAME."
 _IF_TOPICS: Final = " If every series is a topic, set trace.totals=keep."
 
 
 def refuse_consumed(names: Collection[str], is_chosen: bool) -> None:
-    """Raise TraceError if a heading, metric or series is named like consumed traffic.
+    """Raise TraceError if a heading, metric or series is named like consumed traffic or replication.
 
     Such a series cannot be left out instead, because a producer's outgoing bytes are the produced ones. ``is_chosen``
     says that ``trace.column`` is set, which confirms the names unless they mix both directions.
@@ -34,9 +36,8 @@ def refuse_consumed(names: Collection[str], is_chosen: bool) -> None:
     produced = {_PRODUCED_OF_PAIR.sub("*", each) for each in words.values() if _PRODUCED_OF_PAIR.search(each)}
     consumed = [n for n, each in words.items() if _is_consumed(n) or _is_paired(n, each, produced)]
     if consumed and not (is_chosen and len(consumed) == len(words)):
-        raise TraceError(
-            f"{quoted(*consumed)} may be consumed traffic: {_REMEDY}{_IF_TOPICS if len(words) > 1 else ''}"
-        )
+        remedy = _REMEDY + (_IF_TOPICS if len(words) > 1 else "")
+        raise TraceError(f"{quoted(*consumed)} may be consumed traffic or replication: {remedy}")
 
 
 def refuse_extremes(names: Collection[str]) -> None:
@@ -45,6 +46,7 @@ def refuse_extremes(names: Collection[str]) -> None:
     subjects = {name: _STATISTIC.sub("", each) for name, each in words.items()}
     uses = Counter(subjects.values())
     extremes = [n for n, each in words.items() if _EXTREME.search(each) and (uses[subjects[n]] > 1 or not subjects[n])]
+    extremes += [name for name, each in words.items() if _MIDDLE.fullmatch(each) and not extremes]
     if extremes and len(words) > 1:
         raise TraceError(f"{quoted(*extremes)} may be statistics of another series: {_REMEDY}{_IF_TOPICS}")
 
@@ -61,4 +63,5 @@ def _words(name: str) -> str:
 def _is_consumed(name: str) -> bool:
     measure = bare_name(without_labels(name))
     words = _words(measure)
-    return bool(_CONSUMED.search(words) and (_MEASURE.search(words) or unit_in(measure)))
+    is_other = _CONSUMED.search(words) or _BETWEEN_BROKERS.search(words)
+    return bool(is_other and (_MEASURE.search(words) or unit_in(measure)))

@@ -16,7 +16,7 @@ from raylog.lab.traces.units import PER_INTERVAL, Unit, unit_in, unit_of, with_p
 ONLY_TOPIC: Final = "traffic"
 """The topic of a file that names none."""
 
-SUMMARY: Final = r"(?i)^(((grand |sub-?)?totals?|sum|average|avg|mean|min(imum)?|max(imum)?)\b\D*|summe|gesamt)$"
+SUMMARY: Final = r"(?i)^(((grand |sub-?)?totals?|sum|average|avg|mean|min(imum)?|max(imum)?)\b\D*|summe|gesamt.*)$"
 """The label of a row that sums up the others, and therefore has no time."""
 
 _SAMPLE_ROWS: Final = 50

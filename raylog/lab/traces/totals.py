@@ -12,6 +12,8 @@ from raylog.lab.traces.notes import Notes
 from raylog.lab.traces.trace import TraceError, quoted
 
 _TOTAL: Final = re.compile(r"(grand )?total|sum|all topics", re.IGNORECASE)
+_SUBTOTAL: Final = re.compile(r"(.+) (?:sub-?)?total", re.IGNORECASE)
+"""A pivot table's label for the total of a topic's partitions."""
 _UNNAMED: Final = re.compile(r"|\*|value|sum|[_(<]*(all|total)[_)>]*( .*)?|.* total|.*\bn/a|.*\w[({].*", re.IGNORECASE)
 """What a chart calls a series without a topic, including its query."""
 _QUERY_BY_TOPIC: Final = re.compile(r"\bby ?\([^)]*\btopic\b")
@@ -67,7 +69,9 @@ def totals_in(names: Sequence[str], rates: Rates, is_literal: bool, how: str | N
 def _by_name(names: Sequence[str], is_literal: bool) -> set[int]:
     has_topic = ["topic" in labels_in(name) for name in names]
     metrics = {name.partition("{")[0] for name, has in zip(names, has_topic, strict=True) if has and "{" in name}
-    totals = {
+    known = set(names)
+    totals = {at for at, name in enumerate(names) if (found := _SUBTOTAL.fullmatch(name)) and found[1] in known}
+    totals |= {
         at
         for at, name in enumerate(names)
         if not has_topic[at]

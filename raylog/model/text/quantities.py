@@ -4,6 +4,7 @@ Each parser returns None for invalid text, so that its caller can name the optio
 two common meanings is invalid: ``10M`` may be decimal or binary, and ``10Mb/s`` bits or bytes.
 """
 
+import math
 import re
 from collections.abc import Collection
 from decimal import Decimal
@@ -109,3 +110,16 @@ def _amount_bytes(text: str, *, is_rate: bool) -> Decimal | None:
         return None
     factor: int = (1024 if is_binary else 1000) ** ("kmgtp".index(prefix[0]) + 1) if prefix else 1
     return Decimal(number) * factor / (8 if is_bits else 1)
+
+
+def require_rate_unit(text: str | None, option: str, *, is_kafka_limit: bool = False) -> None:
+    """Refuse a rate of bytes without a unit, such as 300, which may mean bytes or megabytes. Kafka's tools take limits
+    in plain bytes, so such a limit needs a unit only below 1024."""
+    if (
+        text is not None
+        and 0 < (parse_rate_bytes_s(text) or 0) < (1024 if is_kafka_limit else math.inf)
+        and not has_unit(text)
+    ):
+        number, _, period = (part.strip() for part in text.partition("/"))
+        per = f"/{period or 's'}"
+        raise InvalidError(f"{option} {text} has no unit: write {number}MiB{per}, or {number}B{per} for bytes.")

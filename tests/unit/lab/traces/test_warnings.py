@@ -132,6 +132,19 @@ def test_an_ambiguous_trace_is_refused_with_the_option_that_settles_it(read, tex
     assert read(text, **options).rates.sum(axis=1).mean() == pytest.approx(rate)
 
 
+@pytest.mark.parametrize(
+    "headings", ["BytesInPerSec,ReplicationBytesInPerSec", "Bytes in,Replication bytes in", "mean,high"]
+)
+def test_replication_and_statistics_are_not_added_to_the_produced_traffic(read, headings):
+    with pytest.raises(InvalidError, match=r"trace\.column"):
+        read(table(headings, "{a},{b}"), **BYTES_S)
+
+
+def test_a_pivot_tables_subtotals_are_ignored(read):
+    text = table("topic,partition,value", "a,0,{a}", "a,1,{b}", "a Total,,{sum}", "b,0,{b}", "b Total,,{b}")
+    assert read(text + "Gesamtergebnis,,,1", **BYTES_S).rates.sum(axis=1) == pytest.approx(A + 2 * B)
+
+
 @pytest.mark.parametrize("options", [{}, {"column": "value"}])
 def test_rows_of_both_directions_are_refused(read, options):
     with pytest.raises(InvalidError, match="'Bytes sent' may be consumed"):
