@@ -6,6 +6,7 @@ records beyond the main table's offsets, and skips them to avoid duplicates.
 
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -68,6 +69,8 @@ class TopicTables:
         """The shapes that this committer has given the main table."""
         self._refused: list[tuple[Shape, str]] = []
         self._is_s3_tables = is_s3_tables(catalog, namespace)
+        if self._is_s3_tables and settings.table_column_names == "auto":
+            settings = replace(settings, table_column_names="lower")  # one capital hides the table from Athena
         name = table_name(topic.lower() if self._is_s3_tables else topic)
         table, place = TopicTable.find(catalog, (*namespace, name), owner)
         self._columns = partial(Columns.of, settings, topic, registry)

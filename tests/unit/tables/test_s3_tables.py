@@ -63,11 +63,19 @@ def test_an_existing_table_loses_the_defaults_that_do_not_suit_the_service(catal
     assert defaults.isdisjoint(open_tables(catalog).main.table.properties)
 
 
-@pytest.mark.parametrize(("settings", "column"), [({}, "orderId"), ({"column.names": "lower"}, "orderid")])
-def test_columns_lose_their_capitals_only_on_request(catalog, settings, column):
+@pytest.mark.parametrize(("settings", "column"), [({}, "orderid"), ({"column.names": "keep"}, "orderId")])
+def test_columns_keep_their_capitals_only_on_request(catalog, settings, column):
     catalog.properties |= BUCKETS[2]
     open_tables(catalog, **settings).add(records([{"orderId": 7}]), {0: 1})
     assert catalog.load_table("shop.orders").schema().fields[-1].name == column
+
+
+def test_existing_columns_keep_their_capitals(catalog):
+    open_tables(catalog).add(records([{"orderId": 7}]), {0: 1})
+    catalog.properties |= BUCKETS[2]
+    open_tables(catalog).add(records([{"orderId": 8, "isPaid": True}], first=1), {0: 2})
+    rows = catalog.load_table("shop.orders").scan().to_arrow().sort_by("offset")
+    assert rows.select([5, 6]).to_pydict() == {"orderId": [7, 8], "ispaid": [None, True]}
 
 
 @pytest.mark.parametrize(("location", "deletes"), [("s3://a1-b2--table-s3", False), ("s3://a/b--table-s3", True)])
