@@ -163,6 +163,8 @@ class CatchUp:
 
     def _take(self, portion: Portion, written: Written) -> bool:
         self._discard_abandoned(written)
+        if self.tables.may_rewrite(written):
+            self._commit()
         if not self.tables.adopt(written):
             self.tables.discard(written)
             return False

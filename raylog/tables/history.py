@@ -23,8 +23,16 @@ from pyiceberg.table.snapshots import Operation, Snapshot, Summary
 
 OFFSETS: Final = "raylog.offsets"
 LAST_COMMIT: Final = "raylog.last-commit"
-_OF_ROWS: Final = ("raylog.truncations", "raylog.primary-key", "raylog.source-tables", "raylog.missing-values")
-"""What an upsert table remembers of its rows. Unlike the offsets, no user sets it."""
+REWRITTEN: Final = "raylog.rewritten"
+"""The number of rewrites that the rows have been through (``raylog.tables.rewriting``)."""
+_OF_ROWS: Final = (
+    "raylog.truncations",
+    "raylog.primary-key",
+    "raylog.source-tables",
+    "raylog.missing-values",
+    REWRITTEN,
+)
+"""What a table remembers of its rows. Unlike the offsets, no user sets it."""
 STATE: Final = (
     OFFSETS,
     "raylog.baselines",

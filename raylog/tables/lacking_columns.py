@@ -38,8 +38,7 @@ _ACCEPT: Final = (
 _IN_SIBLINGS: Final = (
     "has columns that lack values, because those are in sibling columns.",
     "Query both columns, as with coalesce(), or merge them with a query engine and drop the one that you no longer "
-    f"need. {_ACCEPT} To prevent this, declare the types, or set raylog.table.json=double-numbers or "
-    "raylog.table.siblings=never.",
+    f"need. {_ACCEPT} To prevent this, declare the types, or set raylog.table.siblings=never.",
 )
 _IN_OTHER: Final = (
     "has columns with null in place of an empty array or object.",

@@ -29,6 +29,14 @@ class Mode(Protocol):
         """Commit the outputs of ``write``, which are in each partition's order, together with the next offsets."""
         ...
 
+    def paths(self, outputs: Sequence[Any]) -> list[str]:
+        """Return the paths of the outputs' files."""
+        ...
+
+    def stores_field_ids(self, table: TopicTable) -> bool:
+        """Return whether this mode has state that refers to the table's columns, which can then not be replaced."""
+        ...
+
     def discard(self, table: TopicTable, outputs: Sequence[Any]) -> None:
         """Delete the files of outputs that were never part of a commit."""
         ...
@@ -62,6 +70,12 @@ class Appends:
                 if not table.rebase():
                     raise
         table.append(outputs, offsets)
+
+    def paths(self, outputs: Sequence[Any]) -> list[str]:
+        return [file.file_path for file in outputs]
+
+    def stores_field_ids(self, table: TopicTable) -> bool:
+        return False
 
     def discard(self, table: TopicTable, outputs: Sequence[Any]) -> None:
         table.target.delete(outputs)

@@ -16,6 +16,7 @@ from pyiceberg.manifest import DataFile
 
 from raylog.bucket.log_range import Split
 from raylog.model.errors import RaylogError
+from raylog.tables.history import REWRITTEN
 from raylog.tables.records import Read, next_offsets
 from raylog.tables.rows.columns import Columns, rejected
 from raylog.tables.rows.layout import Layout
@@ -80,6 +81,8 @@ class Written:
 
     spec_ids: tuple[int, int | None]
     """The partition specs of the files for the main table and for the table of rejected records."""
+    rewritten: str | None = None
+    """The main table's property ``REWRITTEN`` when the task began. Any later rewrite outdates the outputs."""
     outputs: list[Any] = field(default_factory=list)
     abandoned: list[Any] = field(default_factory=list)
     """The outputs of failed attempts, which are only to be discarded."""
@@ -160,6 +163,7 @@ class RowWriter:
         self._table = job.table
         rejected_spec_id = None if job.rejected is None else job.rejected.metadata.default_spec_id
         self.written = Written(spec_ids=(job.table.metadata.default_spec_id, rejected_spec_id))
+        self.written.rewritten = job.table.metadata.properties.get(REWRITTEN)
         self.misfits: list[pa.Table] = []
 
     def reject(self, records: pa.Table, reason: str) -> None:

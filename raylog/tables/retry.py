@@ -67,6 +67,7 @@ class Committer(Protocol):
 
     def job(self, partitions: Iterable[int]) -> Job: ...
     def adopt(self, written: Written) -> bool: ...
+    def is_outdated(self, written: Written) -> bool: ...
     def discard(self, written: Written) -> None: ...
     def commit(self, results: Sequence[Written], properties: Mapping[str, str]) -> None: ...
 
@@ -146,6 +147,7 @@ class Retry:
     def _write(self, records: pa.Table) -> tuple[list[Written], _Reasons]:
         """Write records to files for the main table. Tasks do that, because a record may crash its decoder."""
         results: list[Written] = []
+        adopted: list[pa.Table] = []
         reasons: _Reasons = {}
         parts, crashes = [records] if len(records) else [], 0
         while parts:
@@ -164,10 +166,16 @@ class Retry:
                 continue
             if self._tables.adopt(written):
                 results.append(written)
+                adopted.append(part)
                 reasons |= misfits
-            else:
-                self._tables.discard(written)
-                parts.append(part)
+                continue
+            self._tables.discard(written)
+            parts.append(part)
+            while results and self._tables.is_outdated(results[-1]):
+                self._tables.discard(results.pop())
+                parts.append(adopted.pop())
+                for id_ in _ids(parts[-1]):
+                    reasons.pop(id_, None)
         return results, reasons
 
 

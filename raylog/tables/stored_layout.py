@@ -19,8 +19,10 @@ from pyiceberg.table.update import (
 )
 from pyiceberg.types import IcebergType, ListType, MapType, NestedField, StructType
 
+from raylog.tables.rows.displaced import Path
 from raylog.tables.rows.identities import Identity
 from raylog.tables.rows.layout import LIST, SCALAR, STRUCT, Column, Layout
+from raylog.tables.rows.widening import is_widening
 from raylog.values.column_types import normalised
 
 if TYPE_CHECKING:
@@ -43,8 +45,19 @@ def layout_of(metadata: TableMetadata) -> Layout:
     return Layout(root, stored.get("record_type", ""), partition_names, stored.get("has_raw_keys", False), key_fields)
 
 
+def field_at(metadata: TableMetadata, path: Path) -> NestedField | None:
+    field: NestedField | None = None
+    type_ = metadata.schema().as_struct()
+    for name in path:
+        if (field := next((one for one in _children(type_) if not name or one.name == name), None)) is None:
+            break
+        type_ = field.field_type
+    return field
+
+
 def evolve(change: Transaction, layout: Layout) -> None:
-    """Give a table the ``layout``, which ``fit`` must have derived from its current one."""
+    """Give a table the ``layout``, which ``fit`` must have derived from its current one. A column that has been
+    ``widened`` gets a new field id, so the caller must rewrite its files."""
     present = layout_of(change.table_metadata)
     if present == layout:
         return
@@ -87,6 +100,8 @@ def _iceberg_type(column: Column, old: Any, ids: Iterator[int]) -> Any:
     for child, field in zip_longest(column.children, _children(old)):
         if field is None:
             fields.append(NestedField(next(ids), child.name, _iceberg_type(child, None, ids), required=False))
+        elif column.kind == STRUCT and _is_replaced(field, child):
+            fields.append(NestedField(next(ids), child.name, _iceberg_type(child, None, ids), False, field.doc))
         else:
             assert column.kind != STRUCT or child.name == field.name, "the layout stems from another schema"
             fields.append(field.model_copy(update={"field_type": _iceberg_type(child, field.field_type, ids)}))
@@ -97,6 +112,10 @@ def _iceberg_type(column: Column, old: Any, ids: Iterator[int]) -> Any:
         return ListType(*items)
     keys = (next(ids), _scalar_type(column)) if old is None else (old.key_id, old.key_type)
     return MapType(*keys, *items)
+
+
+def _is_replaced(field: NestedField, column: Column) -> bool:
+    return column.kind != STRUCT and is_widening(Column.of("", schema_to_pyarrow(field.field_type)), column)
 
 
 def _scalar_type(column: Column) -> Any:

@@ -22,7 +22,8 @@ from raylog.tables.rows.layout import Layout
 from raylog.tables.stored_layout import evolve, layout_of
 
 Shape = tuple[Schema, Layout]
-"""A table's field ids and layout. A file is valid for every table that has or once had the shape it was written for."""
+"""A table's field ids and layout. A file is valid for every table that has or once had the shape it was written for,
+unless the table has since been rewritten."""
 
 _CATALOG_SESSION: Final = "auth.manager"
 

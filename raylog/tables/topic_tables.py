@@ -13,9 +13,10 @@ from typing import TYPE_CHECKING, Final
 import pyarrow as pa
 
 from raylog.model.errors import RetryError
-from raylog.model.settings.topic_config import TopicConfig
-from raylog.tables import rollbacks
+from raylog.model.settings.topic_config import DOUBLE_NUMBERS, TopicConfig
+from raylog.tables import rewriting, rollbacks
 from raylog.tables.catalog import Namespace, is_s3_tables
+from raylog.tables.history import REWRITTEN
 from raylog.tables.maintenance import begin_if_due
 from raylog.tables.manifest_repair import repair_manifests
 from raylog.tables.modes import Appends, Mode
@@ -68,6 +69,7 @@ class TopicTables:
         self._shapes: deque[Shape] = deque(maxlen=_SHAPES_MAX)
         """The shapes that this committer has given the main table."""
         self._refused: list[tuple[Shape, str]] = []
+        self._rewrites = settings.table_siblings == "rewrite" and DOUBLE_NUMBERS not in settings.table_json
         self._is_s3_tables = is_s3_tables(catalog, namespace)
         if self._is_s3_tables and settings.table_column_names == "auto":
             settings = replace(settings, table_column_names="lower")  # one capital hides the table from Athena
@@ -89,6 +91,7 @@ class TopicTables:
             self._repair(table)
             self._mode = Upserts(settings, table, self._expects_late_changes, self._rejected_ends)
         self._mode.prepare(self.main)
+        rewriting.repeat_if_undone(self.main, tasks)
         self._already_rejected: Mapping[int, pa.Array] = {}
         if self.rejected is not None:
             self._repair(self.rejected)
@@ -140,9 +143,19 @@ class TopicTables:
         written.offsets = offsets
         self.commit([written], {})
 
+    def may_rewrite(self, written: Written) -> bool:
+        """Return whether adopting a result may rewrite the main table, which outdates all uncommitted results."""
+        return self._rewrites and any(rewriting.needs_rewrite(change.layout) for change in written.changes)
+
+    def is_outdated(self, written: Written) -> bool:
+        return bool(written.rewritten != self.main.table.properties.get(REWRITTEN))
+
     def adopt(self, written: Written) -> bool:
         """Change the tables as a task's files require. Return False if the task must be repeated with a new job."""
-        fits = all(change.after in self._shapes or self._evolve(change) for change in written.changes)
+        fits = not self.is_outdated(written) and all(
+            change.after in self._shapes or (not self._rewrite(change, written) and self._evolve(change))
+            for change in written.changes
+        )
         if written.rejected_reason and not written.rejected_files:
             self.create_rejected()
             return False
@@ -154,6 +167,17 @@ class TopicTables:
             table = TopicTable.create(self._catalog, self._rejected_identifier, self._owner, _REJECTED_TABLE_SCHEMA)
             self._appends.prepare(table)
             self.rejected = table
+
+    def _rewrite(self, wanted: LayoutChange, written: Written) -> bool:
+        """Rewrite the main table for a change of layout, if that keeps a field in one column. Return whether the task
+        must be repeated."""
+        if not (self._rewrites and rewriting.needs_rewrite(wanted.layout)):
+            return False
+        target = self.main.target
+        if target.shape != wanted.before or target.evolved(wanted.layout).shape != wanted.after:
+            return True
+        paths, keeps_ids = self._mode.paths(written.outputs), self._mode.stores_field_ids(self.main)
+        return rewriting.rewrite(self.main, wanted.layout, paths, self._tasks, keeps_ids=keeps_ids)
 
     def _evolve(self, wanted: LayoutChange) -> bool:
         """Commit a change of layout, unless it is outdated. Return whether the table then has the expected shape."""
@@ -186,6 +210,8 @@ class TopicTables:
     def commit(self, results: Sequence[Written], properties: Mapping[str, str]) -> None:
         """Commit adopted results, which continue from ``self.offsets`` in order, with properties for the main table."""
         offsets = {partition: offset for one in results for partition, offset in one.offsets.items()}
+        if any(map(self.is_outdated, results)):
+            raise RetryError("The table was rewritten while its files were being written.")
         _check_specs(self.main, (one.spec_ids[0] for one in results))
         if unfit := [one for one in results if one.rejected_files]:
             assert self.rejected is not None

@@ -37,11 +37,11 @@ class Holder(NamedTuple):
     def displaced(self, rows: pa.Table | pa.RecordBatch) -> Iterator[tuple[Path, Any]]:
         """Yield each first column that lacks values which this column has, and the indexes of those rows. A sibling
         needs both columns in ``rows``, and ``_other`` only itself."""
-        held, positions = _at(rows, self.path)
+        held, positions = values_at(rows, self.path)
         if held.null_count == len(held):
             return
         if self.column.sibling_of:
-            found = {self.column.sibling_of: _lacking(_at(rows, (*self.place, self.column.sibling_of))[0], held)}
+            found = {self.column.sibling_of: _lacking(values_at(rows, (*self.place, self.column.sibling_of))[0], held)}
         else:
             found = _in_other(self.firsts, held)
         for name, lacking in found.items():
@@ -65,7 +65,7 @@ def dotted(path: Path) -> str:
     return ".".join(name or "[]" for name in path).replace(".[]", "[]")
 
 
-def _at(rows: pa.Table | pa.RecordBatch, path: Path) -> tuple[pa.Array, Any]:
+def values_at(rows: pa.Table | pa.RecordBatch, path: Path) -> tuple[pa.Array, Any]:
     """Return all values of a column at any depth, and the row index of each."""
     values, positions = rows[path[0]], np.arange(len(rows))
     values = values.combine_chunks() if isinstance(values, pa.ChunkedArray) else values
@@ -99,11 +99,16 @@ def _lacking(first: pa.Array, sibling: pa.Array) -> Any:
     return found
 
 
+def texts_with_empties(texts: pa.Array) -> list[str]:
+    """Return the distinct values of ``_other`` that may have an empty array or object."""
+    return list(pc.unique(texts.filter(pc.match_substring_regex(texts, _EMPTY))).to_pylist())
+
+
 def _in_other(columns: list[Column], texts: pa.Array) -> dict[str, Any]:
     """Return, by column name, the indexes of the JSON objects that have an empty value of the column's field."""
     by_field = {one.name: column.name for column in columns for one in column.identities if not one.role}
     found: dict[str, list[str]] = {}
-    for text in pc.unique(texts.filter(pc.match_substring_regex(texts, _EMPTY))).to_pylist():
+    for text in texts_with_empties(texts):
         try:
             fields = json.loads(text)
         except ValueError, RecursionError:  # another engine may have written anything

@@ -33,11 +33,11 @@ def filled(column: Column, source: Source) -> pa.Array | None:
     if column.meaning == UNION and source.meaning != UNION and not source.is_void:
         source = source.as_union()
     if source.kind == VARIANTS:
-        return _coalesced([filled(column, variant) for variant in source.children])
+        return coalesced([filled(column, variant) for variant in source.children])
     if pa.types.is_null(source.values.type):
         return pa.nulls(len(source.values), column.type)
     if source.meaning == UNION and column.meaning != UNION:
-        return _coalesced([filled(column, branch) for branch in source.children if resembles(column, branch)])
+        return coalesced([filled(column, branch) for branch in source.children if resembles(column, branch)])
     if not suits(column, source):
         return None
     values = source.values
@@ -81,7 +81,7 @@ def resembles(column: Column, branch: Source) -> bool:
     return old <= new or new <= old
 
 
-def _coalesced(choices: Sequence[pa.Array | None]) -> pa.Array | None:
+def coalesced(choices: Sequence[pa.Array | None]) -> pa.Array | None:
     """Return each row's first value that is not null. Unlike Arrow's ``coalesce``, this supports every nested type."""
     arrays = [one for one in choices if one is not None]
     if len(arrays) <= 1:

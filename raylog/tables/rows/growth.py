@@ -104,7 +104,9 @@ class Growth:
             self._holds([column for column in columns if resembles(column, source)], source)
 
     def _column(self, name: str, source: Source) -> Column:
-        column = Column(name=name, kind=source.kind, meaning=source.meaning, is_new=True)
+        column = Column(
+            name=name, kind=source.kind, meaning=source.meaning, is_new=True, is_inferred=source.is_inferred
+        )
         if source.kind == STRUCT:
             self.hold(column, source)
         elif source.kind == SCALAR:

@@ -1,7 +1,7 @@
 """A table's layout: its columns, and which field of the records each one holds.
 
-A field has one column at first. If its type changes in a way that Iceberg forbids, it gains *sibling* columns. Raylog
-never renames or removes a column, so rows that fit a layout also fit every later one.
+A field has one column at first. If its type changes in a way that Iceberg forbids, it gains *sibling* columns. Rows
+that fit a layout also fit every later one, until the committer rewrites the table (``raylog.tables.rewriting``).
 """
 
 from collections.abc import Iterator
@@ -46,6 +46,8 @@ class Column:
     """The name of the field's first column, if this is a later one."""
     is_new: bool = field(default=False, compare=False)
     """Whether the running ``fit`` added the column, so that its type can still change freely."""
+    is_inferred: bool = field(default=False, compare=False)
+    """Whether a new column's type comes from JSON's syntax."""
 
     @classmethod
     def of(cls, name: str, type_: pa.DataType) -> Column:

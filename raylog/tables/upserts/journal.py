@@ -61,6 +61,12 @@ def unpacked(copies: pa.Array, schema: pa.Schema) -> pa.RecordBatch:
     return pa.concat_batches([projected(row, schema) for row in rows])
 
 
+def may_have_copies(journal: TopicTable) -> bool:
+    number = journal.table.schema().find_field(ROW).field_id
+    files = (one.file for one in Files(journal.table).live)
+    return any((file.null_value_counts or {}).get(number) != file.record_count for file in files)
+
+
 def append(journal: TopicTable, files: Files, added: Sequence[DataFile], tasks: Tasks) -> None:
     if added:
         with journal.committing({}) as transaction:

@@ -198,10 +198,15 @@ class Upserts:
         if group:
             yield group
 
+    def paths(self, outputs: Sequence[Staged]) -> list[str]:
+        changes = [one.changes.path for one in outputs if one.changes is not None]
+        return [file.file_path for one in outputs for file in one.files] + changes
+
     def discard(self, table: TopicTable, outputs: Sequence[Staged]) -> None:
-        paths = [file.file_path for one in outputs for file in one.files]
-        paths += [one.changes.path for one in outputs if one.changes is not None]
-        delete_files(table.table.io, paths, table.table.location())
+        delete_files(table.table.io, self.paths(outputs), table.table.location())
+
+    def stores_field_ids(self, table: TopicTable) -> bool:
+        return self._is_debezium and (bool(missing_in(table)) or journal.may_have_copies(self._journal))
 
     def tidy(self, table: TopicTable, now_ms: int, tasks: Tasks) -> None:
         compact(table, tasks, _HOURLY_CHANGES * tasks.width, copies=self._copies)

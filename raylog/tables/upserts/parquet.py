@@ -3,9 +3,10 @@
 Columns are matched by field id, because a file may predate a schema change, or come from another engine.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import lru_cache
+from types import MappingProxyType
 from typing import Final
 from uuid import uuid4
 
@@ -47,6 +48,7 @@ _COALESCED_BYTES: Final = 16 << 20
 _CACHED_DELETE_FILES: Final = 256
 _CACHED_DELETE_BYTES: Final = 128 << 10
 _FIELD_ID: Final = b"PARQUET:field_id"
+_NO_IDS: Final[Mapping[int, int]] = MappingProxyType({})
 
 
 def with_id(field: pa.Field, number: int) -> pa.Field:
@@ -65,42 +67,58 @@ _POSITION_DELETES: Final = pa.schema(
 )
 
 
-def projected(batch: pa.RecordBatch, schema: pa.Schema) -> pa.RecordBatch:
-    """Convert rows to ``schema`` by field id. Missing fields become null."""
+def projected(batch: pa.RecordBatch, schema: pa.Schema, former_ids: Mapping[int, int] = _NO_IDS) -> pa.RecordBatch:
+    """Convert rows to ``schema`` by field id. A missing field comes from its entry in ``former_ids``, or is null."""
     if batch.schema.equals(schema, check_metadata=True):  # wide tables have many small batches
         return batch
-    return pa.RecordBatch.from_arrays(_children(batch.schema, batch.columns, schema, len(batch)), schema=schema)
+    columns = _children(batch.schema, batch.columns, schema, len(batch), former_ids)
+    return pa.RecordBatch.from_arrays(columns, schema=schema)
 
 
 def _children(
-    fields: Iterable[pa.Field], arrays: Sequence[pa.Array], wanted: Iterable[pa.Field], length: int
+    fields: Iterable[pa.Field],
+    arrays: Sequence[pa.Array],
+    wanted: Iterable[pa.Field],
+    length: int,
+    former_ids: Mapping[int, int],
 ) -> list[pa.Array]:
     present = dict(zip(map(field_id, fields), arrays, strict=True))
+    present |= {new: present[old] for new, old in former_ids.items() if old in present}
     return [
-        _converted(present[field_id(field)], field.type) if field_id(field) in present else pa.nulls(length, field.type)
+        _converted(present[field_id(field)], field.type, former_ids)
+        if field_id(field) in present
+        else pa.nulls(length, field.type)
         for field in wanted
     ]
 
 
-def _converted(array: pa.Array, wanted: pa.DataType) -> pa.Array:
+def _converted(array: pa.Array, wanted: pa.DataType, former_ids: Mapping[int, int]) -> pa.Array:
     if not pa.types.is_nested(wanted):
         return array if array.type == wanted else array.cast(wanted)
     if array.offset:
         array = pa.concat_arrays([array])  # Arrow cannot combine a mask with the offsets of a slice
     mask = array.is_null() if array.null_count else None
     if pa.types.is_struct(wanted):
-        children = _children(array.type, [array.field(n) for n in range(array.type.num_fields)], wanted, len(array))
+        arrays = [array.field(n) for n in range(array.type.num_fields)]
+        children = _children(array.type, arrays, wanted, len(array), former_ids)
         return pa.StructArray.from_arrays(children, fields=list(wanted), mask=mask)
     if pa.types.is_map(wanted):
-        keys, items = _converted(array.keys, wanted.key_type), _converted(array.items, wanted.item_type)
+        keys = _converted(array.keys, wanted.key_type, former_ids)
+        items = _converted(array.items, wanted.item_type, former_ids)
         return pa.MapArray.from_arrays(array.offsets, keys, items, wanted, mask=mask)
-    values = _converted(array.values, wanted.value_type)
+    values = _converted(array.values, wanted.value_type, former_ids)
     return pa.LargeListArray.from_arrays(array.offsets.cast(pa.int64()), values, wanted, mask=mask)
 
 
 def leaf_count(fields: Iterable[pa.Field]) -> int:
     """Return the number of Parquet columns that store ``fields``."""
     return sum(leaf_count(map(field.type.field, range(field.type.num_fields))) or 1 for field in fields)
+
+
+def _field_ids(fields: Iterable[pa.Field]) -> Iterator[int]:
+    for field in fields:
+        yield field_id(field)
+        yield from _field_ids(map(field.type.field, range(field.type.num_fields)))
 
 
 class Reader:
@@ -117,6 +135,11 @@ class Reader:
         self.starts = np.cumsum([0, *(group.num_rows for group in self._groups)])
         """The position of each row group's first row, followed by the number of rows."""
 
+    @property
+    def field_ids(self) -> set[int]:
+        """The ids of the file's columns, at any depth."""
+        return set(_field_ids(self._file.schema_arrow))
+
     def bounds(self, field: pa.Field) -> list[tuple[bytes, bytes | None]]:
         """Return each row group's bounds for a binary column. The list is empty if the file lacks the column."""
         if field_id(field) not in self._names:
@@ -126,11 +149,16 @@ class Reader:
         return [(one.min, one.max) if one is not None and one.has_min_max else (b"", None) for one in statistics]
 
     def batches(
-        self, schema: pa.Schema, groups: Iterable[int] | None = None, rows: int | None = None
+        self,
+        schema: pa.Schema,
+        groups: Iterable[int] | None = None,
+        rows: int | None = None,
+        former_ids: Mapping[int, int] = _NO_IDS,
     ) -> Iterator[tuple[int, pa.RecordBatch]]:
         """Yield (first position, batch) for the given row groups, or all. ``rows`` overrides the most rows in a batch,
-        whose memory is limited too."""
-        names = [self._names[field_id(field)] for field in schema if field_id(field) in self._names]
+        whose memory is limited too. For ``former_ids``, see ``projected``."""
+        ids = [one for number in map(field_id, schema) for one in (number, former_ids.get(number))]
+        names = [self._names[number] for number in ids if number in self._names]
         wanted, leaves = set(names), leaf_count(schema)
         columns = [number for number, path in enumerate(self._file.reader.column_paths) if path[0] in wanted]
         for number in range(len(self._groups)) if groups is None else groups:
@@ -141,7 +169,7 @@ class Reader:
             fitting = max(1, int(group.num_rows / max(1, size / _BATCH_BYTES, cells / _BATCH_CELLS)))
             file = self._for_reading(sum(chunk.total_compressed_size for chunk in chunks))
             for batch in file.iter_batches(min(fitting, rows or _BATCH_ROWS), [number], names, use_threads=False):
-                yield position, projected(batch, schema)
+                yield position, projected(batch, schema, former_ids)
                 position += len(batch)
 
     def _for_reading(self, size_bytes: int) -> pq.ParquetFile:

@@ -19,6 +19,7 @@ from pyiceberg.manifest import (
 )
 from pyiceberg.table import Table, Transaction
 from pyiceberg.table.delete_file_index import DeleteFileIndex
+from pyiceberg.table.metadata import TableMetadata
 from pyiceberg.table.snapshots import Operation, SnapshotSummaryCollector
 
 from raylog.model.errors import InvalidError
@@ -106,9 +107,11 @@ class Files:
         changed = delta.removed | delta.with_new_deletes
         return self.deletes - {path for one in self.live if one.path not in changed for path in one.delete_paths}
 
-    def change(self, transaction: Transaction, delta: Delta, *, keeps_rows: bool = False) -> None:
+    def change(
+        self, transaction: Transaction, delta: Delta, *, keeps_rows: bool = False, metadata: TableMetadata | None = None
+    ) -> None:
         """Add a snapshot to a transaction that began at these files. ``keeps_rows`` labels it ``replace``, which
-        incremental readers skip."""
+        incremental readers skip. ``metadata`` is the transaction's, if that has changed the schema."""
         added = [file for file in delta.added if file.file_path not in delta.removed]
         removes_rows = delta.with_new_deletes or any(one.path in delta.removed for one in self.live)
         if keeps_rows:
@@ -120,7 +123,7 @@ class Files:
         else:
             operation = Operation.DELETE
         removed = set() if operation == Operation.APPEND else delta.removed | self.obsolete_deletes(delta)
-        new = NewSnapshot(self._metadata, self.io)
+        new = NewSnapshot(metadata or self._metadata, self.io)
         new.add_to(transaction, operation, self._manifests(new, added, removed), self._counts(added, removed))
 
     def _manifests(self, new: NewSnapshot, added: Iterable[DataFile], removed: Set[str]) -> list[ManifestFile]:

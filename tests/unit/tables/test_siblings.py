@@ -243,7 +243,7 @@ def test_a_mirror_unwraps_envelopes_despite_the_option():
 def test_a_warning_names_the_column_that_lacks_values(catalog, first, later, column, holder):
     write(catalog, [{"a": first}])
     assert not evidence(catalog)
-    write(catalog, [{"a": later}, {"a": first}, None])
+    write(catalog, [{"a": later}, {"a": first}, None], siblings="auto")
     assert evidence(catalog) == f"'{column}' lacks values that are in '{holder}'."
 
 
@@ -270,7 +270,7 @@ def test_no_warning_while_the_first_column_has_every_value(catalog, reads, monke
 @pytest.mark.long
 def test_files_that_are_not_read_keep_the_warning(catalog, monkeypatch):
     monkeypatch.setattr("raylog.tables.lacking_columns._READS_MAX", 0)
-    write(catalog, [{"a": 1, "b": []}], [{"a": 1, "b": [1]}, {"a": "x"}])
+    write(catalog, [{"a": 1, "b": []}], [{"a": 1, "b": [1]}, {"a": "x"}], siblings="auto")
     expected = "'a' may lack values that are in 'a_string'. 'b' may lack values that are in '_other'."
     assert evidence(catalog) == expected
 
@@ -307,7 +307,7 @@ def test_a_warning_is_short_and_printable(catalog):
 
 @pytest.mark.long
 def test_a_sibling_takes_over_from_its_dropped_column(catalog):
-    write(catalog, [{"a": 10}], [{"a": 99.5}])
+    write(catalog, [{"a": 10}], [{"a": 99.5}], siblings="auto")
     with catalog.load_table("shop.orders").update_schema() as change:
         change.delete_column("a")
     with catalog.load_table("shop.orders").update_schema() as change:
