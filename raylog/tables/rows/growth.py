@@ -133,6 +133,7 @@ def _hold_scalars(columns: Sequence[Column], source: Source) -> bool:
     values = source.values
     for column in columns:
         column.meaning = column.meaning or source.meaning  # an integer's first unit excludes the others
+        column.is_whole |= not source.is_inferred and pa.types.is_integer(values.type)
     if not columns or any(column.scalar == values.type for column in columns):
         return bool(columns)
     for column in columns:
@@ -152,4 +153,4 @@ def _adopt_meaning(column: Column, source: Source) -> None:
 
 
 def _copy(column: Column) -> Column:
-    return replace(column, children=list(map(_copy, column.children)), is_new=False)
+    return replace(column, children=list(map(_copy, column.children)), is_new=False, is_whole=False)

@@ -48,6 +48,8 @@ class Column:
     """Whether the running ``fit`` added the column, so that its type can still change freely."""
     is_inferred: bool = field(default=False, compare=False)
     """Whether a new column's type comes from JSON's syntax."""
+    is_whole: bool = field(default=False, compare=False)
+    """Whether a schema in the running ``fit`` declares the column's values as integers."""
 
     @classmethod
     def of(cls, name: str, type_: pa.DataType) -> Column:

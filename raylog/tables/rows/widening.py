@@ -54,5 +54,11 @@ def may_hold_empties(column: Column, *, has_other: bool = False) -> bool:
 def _doubles(layout: Layout) -> Iterator[Holder]:
     for one in holders(layout.root):
         column = one.column
-        if column.sibling_of and column.is_new and column.is_inferred and is_widening(one.firsts[0], column):
+        if (
+            column.sibling_of
+            and column.is_new
+            and column.is_inferred
+            and is_widening(one.firsts[0], column)
+            and not any(each.is_whole for each in one.firsts[0].walk())
+        ):
             yield one

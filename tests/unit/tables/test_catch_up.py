@@ -243,3 +243,14 @@ def test_a_write_that_fails_after_its_first_files_leaves_none_of_them(catalog, t
     tables = (catalog.load_table(("shop", name)) for name in ("orders", "orders_rejected"))
     used = {task.file.file_path.removeprefix("file://") for table in tables for task in table.scan().plan_files()}
     assert set(map(str, tmp_path.rglob("*.parquet"))) == used
+
+
+@pytest.mark.long
+def test_a_rewrite_keeps_the_values_of_earlier_and_concurrent_tasks(catalog, tasks, monkeypatch):
+    monkeypatch.setattr("raylog.tables.rewriting._IN_PROCESS_BYTES", 0)
+    topic = [[{"a": n, "b": []} for n in range(30)] for _ in range(2)]
+    topic[0][15]["a"], topic[1][21]["b"] = 0.5, ["x"]
+    assert not write(catalog, topic, tasks)
+    found = {(row["partition"], row["offset"]): {"a": row["a"], "b": row["b"]} for row in rows(catalog)}
+    assert found == {(number, at): one for number, values in enumerate(topic) for at, one in enumerate(values)}
+    assert len(rows(catalog)) == 60

@@ -1,8 +1,10 @@
 """By default, a JSON field keeps its values in one column, for which the table's files are rewritten."""
 
+import json
 import signal
 import subprocess
 import sys
+from concurrent.futures import Future
 from pathlib import Path
 
 import numpy as np
@@ -17,7 +19,9 @@ from pyiceberg.types import LongType, StringType
 from raylog.model.errors import InvalidError, RetryError
 from raylog.tables import rewriting
 from raylog.tables.portions import write_records
+from raylog.tables.retry import Retry
 from raylog.tables.rows import slices
+from raylog.tables.tasks import IN_PROCESS, CrashedError
 from raylog.tables.upserts import parquet
 from tests.harness.keyed_records import keyed
 from tests.harness.tables import catch_up, offsets_in, open_tables, records
@@ -109,6 +113,19 @@ def test_options_prevent_a_rewrite_and_their_siblings_stay(catalog, settings):
     assert found["c"][0] is None
 
 
+@pytest.mark.parametrize(
+    ("declared", "expected"),
+    [
+        ({"type": "number"}, {"a": [1, 0.5]}),
+        ({"anyOf": [{"type": "integer"}, {}]}, {"a": [1, None], "a_double": [None, 0.5]}),
+    ],
+)
+def test_only_a_column_that_is_declared_as_integers_keeps_its_type(catalog, declared, expected):
+    write(catalog, [{"a": 1}])
+    write(catalog, [{"a": 0.5}], schema=json.dumps({"properties": {"a": declared}}))
+    assert columns(catalog) == expected
+
+
 def test_deleted_rows_stay_deleted(catalog):
     log = keyed((1, {"a": 1}), *((n, {"a": n}) for n in range(2, 10)), (1, None), (2, {"a": 0.5}), (3, {"a": 30}))
     for end in range(9, 13):
@@ -198,6 +215,24 @@ def test_files_from_before_a_rewrite_are_never_committed(catalog):
         other.add(records([{"a": 2}], partition=1), {1: 1})
 
 
+def test_a_retry_writes_its_earlier_parts_again(catalog):
+    class CrashingTasks:
+        width = 1
+
+        def start(self, work):
+            if len(work.args[1]) == 1:
+                return IN_PROCESS.start(work)
+            crashed = Future()
+            crashed.set_exception(CrashedError("killed"))
+            return crashed
+
+    write(catalog, [{"a": 1}])
+    write(catalog, [{"a": 2, "b": 1}, {"a": 0.5, "b": 1}], schema='{"properties": {"b": {"type": "string"}}}')
+    assert Retry(open_tables(catalog), 1, CrashingTasks()).run(lambda: True)
+    assert columns(catalog)["a"] == [1, 2, 0.5]
+    assert not offsets_in(catalog, "orders_rejected")
+
+
 KILLED = """
 import os, signal, sys
 from raylog.tables import rewriting
@@ -225,6 +260,7 @@ def test_a_killed_writer_leaves_a_whole_table(catalog, tmp_path, step, type_):
 
 def test_the_memory_of_a_rewrite_does_not_follow_the_size_of_a_file(catalog, monkeypatch):
     write(catalog, [{"a": 1, "text": "x"}], partitioning="none")
+    table_of(catalog).transaction().set_properties({"write.parquet.page-row-limit": "1000"}).commit_transaction()
     tables, count, random = open_tables(catalog, partitioning="none"), 64_000, np.random.default_rng(1)
     texts = [random.bytes(500).hex() for _ in range(count)]
     rows = pa.table({"offset": np.arange(1, count + 1), "a": np.ones(count, np.int64), "text": texts})
