@@ -162,7 +162,9 @@ def test_a_released_table_continues(lake, topic):
         catch_up(tables, produce(mixed))
         assert tables.retry.run(lambda: True)
         assert rejected_values() == ([] if topic == "bytes" else [INVALID] * values.count(INVALID))
-        assert columns <= columns_of(lake, topic)
+        replaced = {name: type_ for _, name, type_ in columns - columns_of(lake, topic)}
+        assert replaced == ({"price": "long"} if topic == "json" else {})
+        assert not replaced or {row["price"] for row in rows_of(lake, topic).values()} == {10, 10.5, None}
         for offset, row in rows_of(lake, topic).items():
             if values[offset] in case.accepted:
                 assert cells(first_rows[values.index(values[offset])]) <= cells(row), "queries find what they found"
