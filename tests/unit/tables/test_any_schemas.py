@@ -96,9 +96,15 @@ def test_every_record_reaches_an_iceberg_table(history, seed, names, catalog):
         stale, results = tables.job([0]), []
         for task in pieces(rng, commit, 3):
             chunks = [(chunk, "") for chunk in pieces(rng, task, 2)]
-            if not tables.adopt(written := write_records(stale, chunks)):
-                written = write_records(tables.job([0]), chunks)
-                assert tables.adopt(written)
+            written, is_fresh = write_records(stale, chunks), False
+            while True:
+                if tables.may_rewrite(written) and results:
+                    tables.commit(results, {})
+                    results = []
+                if tables.adopt(written):
+                    break
+                assert not is_fresh or tables.is_outdated(written), "only a rewrite repeats a task with a new job"
+                written, is_fresh = write_records(tables.job([0]), chunks), True
             assert not written.rejected_reason
             assert all(change.after[1] == change.layout for change in written.changes), "the layout is stored whole"
             written.offsets = next_offsets(task)
