@@ -12,8 +12,7 @@ that use Raylog's controller, partition moves, metrics or bucket do not.
 - ``share_member`` consumes in a share group, and ``transactional_producer`` commits whole transactions.
 - ``properties``, ``properties_file`` and ``key_stores`` read the client properties.
 - ``group_settings`` configures groups.
-- ``topic_fetcher`` fetches a topic's batches, for ``groupless_consumer`` and for ``uncommitted``, which counts the
-  records of aborted transactions.
+- ``topic_fetcher`` fetches a topic's batches, for ``groupless_consumer`` and the console.
 - ``times`` parses points in time.
 - ``tokens`` obtains OAuth tokens for authentication.
 - ``facts`` gathers the input for the checks in ``raylog.doctor``.
