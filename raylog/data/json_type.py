@@ -5,6 +5,7 @@ The column stores JSON text, so topics and Parquet files get JSON. Rows, NumPy a
 
 import json
 import re
+from collections.abc import Iterable
 from typing import Any, Final
 
 import numpy as np
@@ -59,6 +60,20 @@ def json_array(values: pa.Array) -> pa.Array:
     for value in values.drop_null().to_pylist():
         orjson.loads(value)
     return JsonType().wrap_array(values.cast(pa.string()))
+
+
+def json_objects(values: Iterable[Any]) -> pa.Array | None:
+    """Convert dicts and None into an array of ``JsonType``, in which no object gains the fields of the others. Returns
+    None if there is any other value, or one that is not plain JSON."""
+    items = list(values)
+    if not all(item is None or isinstance(item, dict) for item in items):
+        return None
+    options = orjson.OPT_SERIALIZE_NUMPY | orjson.OPT_PASSTHROUGH_DATETIME
+    try:
+        texts = [None if item is None else orjson.dumps(item, option=options) for item in items]
+    except orjson.JSONEncodeError:
+        return None
+    return JsonType().wrap_array(pa.array(texts, pa.string()))
 
 
 pa.register_extension_type(JsonType())

@@ -16,6 +16,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from ray.data.block import BlockAccessor
 
+from raylog.data.json_type import JsonType, json_objects
 from raylog.data.write_rows import EXACT_FLOAT_MAX
 from raylog.values.column_types import is_list
 
@@ -98,6 +99,10 @@ class NumpyBatch:
         if not isinstance(output, Mapping):
             return pa.table(self._with_integers(table_of(output)))
         originals = {name: found for name, column in output.items() if (found := _original(column)) is not None}
+        for name, source in self._sources.items():
+            is_changed_json = name in output and name not in originals and isinstance(source.values.type, JsonType)
+            if is_changed_json and (objects := json_objects(output[name])) is not None:
+                originals[name] = pa.chunked_array([objects])
         others = {
             name: np.asarray(column) if isinstance(column, _TracedArray) else column
             for name, column in output.items()

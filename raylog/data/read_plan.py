@@ -114,8 +114,7 @@ def _refuse_unix_time(offset: int, name: str) -> None:
         if first <= offset <= last:
             meant = datetime.fromtimestamp(offset * unit_ms / 1000, UTC).isoformat(timespec="milliseconds")
             raise InvalidError(
-                f"{name}={offset} is an offset beyond the end of every partition: if you meant Unix {unit}, pass "
-                f"{name}='{meant}'."
+                f"{name}={offset} is an offset beyond the end: if you meant Unix {unit}, pass {name}='{meant}'."
             )
 
 
@@ -128,6 +127,9 @@ def _explicit_offsets(bound: Offsets, name: str, partitions: Mapping[Partition, 
     found = {(topic, number): int(offset) for topic, offsets in bound.items() for number, offset in offsets.items()}
     for topic, number in found.keys() - partitions:
         raise InvalidError(f"{name} names partition {number!r} of topic {topic!r}, which is not part of this read.")
+    for place, offset in found.items():
+        if offset > partitions[place]:
+            _refuse_unix_time(offset, name)
     # Kafka clients report "no offset" as -1 or -1001. Counting back from the end would silently skip records.
     if unclear := [offset for offset in found.values() if offset < 0 and offset not in _FROM_BEGINNING]:
         raise InvalidError(

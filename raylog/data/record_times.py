@@ -4,6 +4,7 @@ Retention counts from a record's timestamp, so a column in the wrong unit could 
 that is not clearly a time is therefore refused. Null stands for the time of the write.
 """
 
+from contextlib import suppress
 from typing import Final
 
 import pyarrow as pa
@@ -21,6 +22,9 @@ def times_ms(column: pa.ChunkedArray) -> pa.ChunkedArray:
 
     A time without a zone is in UTC. Each value is checked on its own, so the result does not depend on Ray's blocks.
     """
+    if pa.types.is_float64(column.type):  # Ray's NumPy batches have floats for integers with nulls
+        with suppress(pa.ArrowInvalid):
+            column = pc.if_else(pc.is_nan(column), None, column).cast(pa.int64())
     if pa.types.is_timestamp(column.type) or pa.types.is_date(column.type):
         times, (first_ms, last_ms) = column.cast(pa.timestamp("ms"), safe=False).cast(pa.int64()), (0, _TIME_MS_MAX)
     elif pa.types.is_integer(column.type):

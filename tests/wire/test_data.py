@@ -190,6 +190,7 @@ def test_a_clients_marker_for_no_offset_skips_no_records(shared_cluster, new_top
         ({topic: {0: -1}}, "-1 in start is negative"),
         (OFFSET_BEGINNING, "pass start='earliest'"),
         (START_MS, "Unix milliseconds, pass start='2023-11-14T22:13:20"),
+        ({topic: {0: START_MS}}, "Unix milliseconds, pass start='2023-11-14T22:13:20"),
         (START_MS // 1000, "Unix seconds, pass start='2023-11-14T22:13:20"),
     ):
         with pytest.raises(InvalidError, match=remedy):

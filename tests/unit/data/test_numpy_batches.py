@@ -12,6 +12,7 @@ import pyarrow as pa
 import pytest
 
 from raylog.data.model_stream import ModelActor
+from raylog.data.record_times import times_ms
 from raylog.data.values import Values
 from raylog.model.errors import InvalidError
 
@@ -153,3 +154,19 @@ def test_json_values_of_different_shapes_are_unchanged() -> None:
     assert output_of(lambda batch: batch, rows, value_format="json_value")["value"].to_pylist() == values
     for batch_format in "numpy", "pandas", "pyarrow":
         assert output_of(lambda batch: batch, rows, batch_format)["value"].to_pylist() == values
+
+
+def test_changed_json_objects_keep_their_own_fields() -> None:
+    rows, _ = Values("json", "raise", ()).decode(pa.table({"value": [b'{"a":1}', None, b'{"b":"x"}']}))
+
+    def model(batch: Any) -> Any:
+        return {"value": [each and {**each, "y": np.int64(2)} for each in batch["value"]]}
+
+    assert output_of(model, rows)["value"].to_pylist() == [b'{"a":1,"y":2}', None, b'{"b":"x","y":2}']
+
+
+def test_whole_milliseconds_survive_the_floats_of_a_numpy_batch() -> None:
+    assert times_ms(pa.chunked_array([[1_799_588_900_910.0, np.nan]])).to_pylist() == [1_799_588_900_910, None]
+    for other in 1_799_588_900.0, 1_799_588_900_910.5:
+        with pytest.raises(InvalidError, match="neither a time"):
+            times_ms(pa.chunked_array([[other]]))
