@@ -33,16 +33,16 @@ def pytest_runtest_makereport(
     """Report accepted failures as passed. The release check would count an xfail as a test that has not run."""
     report = yield
     listed = (pattern for test, pattern in EXPECTED.items() if _name(item).startswith(test))
-    expected = next(listed, None) if call.when == "call" else None
+    expected = next(listed, None) if call.when != "teardown" else None
     if call.excinfo is None:
-        if expected:
+        if expected and call.when == "call":
             report.outcome, report.longrepr = "failed", f"This test passes: remove it from {_LIST}."
     elif expected and re.search(expected, call.excinfo.exconly()):
         _accept(report, "changed")
     elif is_outdated(call.excinfo.value, item.config.rootpath) and _is_in_this_tree(item):
-        if call.when == "setup":
-            item.runtest = lambda: _raise(call.excinfo.value)  # it lacks its fixtures
         _accept(report, "ported")
+    if call.when == "setup" and call.excinfo is not None and report.passed:
+        item.runtest = lambda: _raise(call.excinfo.value)  # it lacks its fixtures
     return report
 
 
