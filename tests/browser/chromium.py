@@ -7,7 +7,7 @@ import json
 import os
 import shutil
 import subprocess
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
@@ -26,6 +26,9 @@ PHONE, DESKTOP = (390, 844), (1360, 900)
 
 def find() -> str | None:
     return next((path for name in _NAMES if (path := shutil.which(name))), None)
+
+
+_CODES = {"Backspace": 8, "Tab": 9}
 
 
 class Chromium:
@@ -111,9 +114,14 @@ class Page:
         await self.wait_for(field)
         await self.run(f"{field}.focus(); {field}.select()")
         await self.key("Backspace", 8)
-        for character in text:
-            await self.ask("Input.dispatchKeyEvent", type="keyDown", key=character, text=character)
-            await self.ask("Input.dispatchKeyEvent", type="keyUp", key=character)
+        await self.press_keys(text)
+
+    async def press_keys(self, keys: Iterable[str]) -> None:
+        """Send characters, Backspace and Tab to whichever element has the focus."""
+        for key in keys:
+            fields = {"windowsVirtualKeyCode": _CODES[key]} if key in _CODES else {"text": key.replace("\n", "\r")}
+            await self.ask("Input.dispatchKeyEvent", type="keyDown", key=key, **fields)
+            await self.ask("Input.dispatchKeyEvent", type="keyUp", key=key)
 
     async def key(self, name: str, code: int) -> None:
         """Press a key that types no character. ``code`` is its virtual key code."""

@@ -112,18 +112,18 @@ async def test_a_search_and_a_new_record(address: str, tmp_path: Path) -> None:
     async with started(tmp_path / "browser") as browser:
         page = await browser.open(f"{address}/records/orders")
         await page.wait_for("document.querySelectorAll('.record').length === 50")
-        await _type(page, "input[type=search]", '"id": 17,')
+        await page.type("input[type=search]", '"id": 17,')
         await page.wait_for("document.querySelectorAll('.record').length === 1")
         await page.run("document.querySelector('.record summary').click()")
         await page.wait_for("document.querySelector('.record pre')")
         assert HOSTILE in await page.run("document.querySelector('.record pre').textContent")
         await _press(page, "Produce a record")
         await page.wait_for("document.querySelector('dialog')")
-        await _type(page, "dialog input", "new")
-        await _type(page, "dialog textarea", "from the page")
+        await page.type("dialog input", "new")
+        await page.type("dialog textarea", "from the page")
         await page.run("document.querySelector('dialog form').requestSubmit()")
         await page.wait_for("document.querySelector('.note')?.textContent.includes('Written to partition')")
-        await _type(page, "input[type=search]", "from the page")
+        await page.type("input[type=search]", "from the page")
         await page.wait_for("document.querySelector('.value-text')?.textContent === 'from the page'")
         assert page.errors == []
 
@@ -169,12 +169,6 @@ async def test_a_client_that_crosses_zones_is_named_as_text(
         assert "Clients use brokers outside their zone. Run a node in their zone" in text
         assert await page.run("document.documentElement.scrollWidth - innerWidth") <= 0
         assert page.errors == []
-
-
-async def _type(page: Page, selector: str, text: str) -> None:
-    await page.run(f"document.querySelector({selector!r}).focus()")
-    await page.run(f"document.querySelector({selector!r}).select()")
-    await page.ask("Input.insertText", text=text)
 
 
 async def _press(page: Page, text: str) -> None:

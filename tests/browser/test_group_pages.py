@@ -4,7 +4,6 @@ import pytest
 from confluent_kafka import Producer
 
 from tests.browser.chromium import started
-from tests.browser.keyboard import press_keys, type_into
 from tests.browser.test_console_pages import _press
 from tests.browser.test_schema_pages import shows
 from tests.harness.console import Browser, running_console
@@ -35,17 +34,17 @@ async def open_dialog(browser, address, position):
     await page.ask("Page.navigate", url=f"{address}/groups/late")
     await shows(page, ".figures", "20records behind")
     await _press(page, "Reset offsets")
-    await press_keys(page, ["Tab", *position, "Tab"])
+    await page.press_keys(["Tab", *position, "Tab"])
     return page
 
 
 async def test_a_typed_time_is_committed_and_a_blank_one_is_refused(address, tmp_path):
     async with started(tmp_path / "browser") as browser:
         page = await open_dialog(browser, address, "A")
-        await press_keys(page, ["Backspace"])
+        await page.press_keys(["Backspace"])
         await shows(page, ".preview", "Enter a complete date and time.")
         assert not await page.run("document.querySelector('dialog form').checkValidity()")
-        await press_keys(page, "11152023081530A")
+        await page.press_keys("11152023081530A")
         assert await page.run(f"document.querySelector({TIME!r}).value") == "2023-11-15T08:15:30"
         await shows(page, ".preview", "15 records will be read again.")
         await _press(page, "Reset")
@@ -56,13 +55,13 @@ async def test_a_typed_time_is_committed_and_a_blank_one_is_refused(address, tmp
 async def test_a_typed_shift_is_committed_unless_it_is_blank_or_beyond_the_end(address, tmp_path):
     async with started(tmp_path / "browser") as browser:
         page = await open_dialog(browser, address, "T")
-        await press_keys(page, ["Backspace"])
+        await page.press_keys(["Backspace"])
         await shows(page, ".preview", "Enter a whole number of records.")
         assert not await page.run("document.querySelector('dialog form').checkValidity()")
-        await press_keys(page, "20270108")
+        await page.press_keys("20270108")
         await _press(page, "Reset")
         await shows(page, "dialog .trouble", "20270108 records goes beyond the end")
-        await type_into(page, SHIFT, "-12")
+        await page.type(SHIFT, "-12")
         await shows(page, ".preview", "12 records will be read again.")
         await _press(page, "Reset")
         await shows(page, ".figures", "32records behind")

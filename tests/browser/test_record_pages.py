@@ -10,7 +10,6 @@ from confluent_kafka import Producer
 
 from raylog.cli.main import run
 from tests.browser.chromium import DESKTOP, PHONE, started
-from tests.browser.keyboard import press_keys, type_into
 from tests.browser.test_console_pages import HOSTILE, NAMELESS, _press
 from tests.browser.test_schema_pages import shows
 from tests.harness.built_in_registry import running_registry
@@ -70,11 +69,11 @@ async def test_records_are_produced_with_a_schema_filtered_and_copied(console, t
         await shows(page, ".below", "No records found.")
         await _press(page, "Produce a record")
         await shows(page, "dialog", "encoded with version 1 (Avro)")
-        await type_into(page, "dialog textarea", '{"id": "x", "note": ""}')
+        await page.type("dialog textarea", '{"id": "x", "note": ""}')
         await submit(page)
         await shows(page, "dialog .trouble", "the field 'id' must be a 64-bit integer.")
         await check(page, "produce")
-        await type_into(page, "dialog textarea", json.dumps(value))
+        await page.type("dialog textarea", json.dumps(value))
         await submit(page)
         await shows(page, ".records", r'"note": "a\u202eb')
 
@@ -84,12 +83,12 @@ async def test_records_are_produced_with_a_schema_filtered_and_copied(console, t
         await page.run(f"{subject}.value = 'proto'; {subject}.dispatchEvent(new Event('change'))")
         await shows(page, "dialog", "(Protobuf)")
         await page.run("document.querySelector('[name=value-message]').value = 'B'")
-        await type_into(page, "dialog textarea", f'{{"id": {ID + 1}}}')
+        await page.type("dialog textarea", f'{{"id": {ID + 1}}}')
         await check(page, "produce-protobuf")
         await submit(page)
         await shows(page, ".records", f'Protobuf{{"id": "{ID + 1}"}}')
 
-        await type_into(page, ".where input", f"value.id = {ID}")
+        await page.type(".where input", f"value.id = {ID}")
         await page.run("document.querySelector('.where input').blur()")
         await page.wait_for(
             "[...document.querySelectorAll('.value-text .tag')].map((tag) => tag.textContent) == 'Avro'"
@@ -155,7 +154,7 @@ async def test_a_groups_name_is_escaped_and_its_dead_letters_are_counted(console
         ]
         await check(page, "group")
         await _press(page, "Delete")
-        await type_into(page, "dialog input", ESCAPED)
+        await page.type("dialog input", ESCAPED)
         assert await page.run("document.querySelector('dialog form').checkValidity()")
 
 
@@ -195,7 +194,7 @@ def fill(cluster, topic, count, **settings):
 
 
 async def apply_filter(page, where):
-    await type_into(page, ".where input", where)
+    await page.type(".where input", where)
     await page.run("document.querySelector('.where input').blur()")
 
 
@@ -212,8 +211,8 @@ async def test_a_record_goes_where_the_dialog_says(cluster, address, tmp_path, c
             if index:
                 await page.run(f"{CHOICE}.selectedIndex = {index}")
             assert text in await page.run(f"{CHOICE}.value")
-            await type_into(page, "dialog input", "ann")
-            await type_into(page, "dialog textarea", text)
+            await page.type("dialog input", "ann")
+            await page.type("dialog textarea", text)
             await check(page, f"placement-{size[0]}-{index}")
             await submit(page)
             await shows(page, ".record .value-text", text)
@@ -227,7 +226,7 @@ async def test_records_are_filtered_by_header_and_offset_and_downloaded(cluster,
         folder = tmp_path / name
         await browser.ask("Browser.setDownloadBehavior", behavior="allow", downloadPath=str(folder))
         await _press(page, "Download results")
-        await type_into(page, "dialog input", str(limit))
+        await page.type("dialog input", str(limit))
         await check(page, "download")
         await submit(page)
         path = folder / "events.jsonl"
@@ -270,9 +269,9 @@ async def test_a_topic_is_emptied_only_after_its_name_is_typed(cluster, address,
         await shows(page, ".figures", "3records")
         await _press(page, "Empty")
         assert "source cluster" not in await page.run("document.querySelector('dialog').textContent")
-        await type_into(page, "dialog input", "other")
+        await page.type("dialog input", "other")
         assert not await page.run("document.querySelector('dialog form').checkValidity()")
-        await type_into(page, "dialog input", topic)
+        await page.type("dialog input", topic)
         await submit(page)
         return page
 
@@ -332,8 +331,8 @@ async def test_the_list_starts_at_the_typed_offset(cluster, address, tmp_path):
     async with started(tmp_path / "browser") as browser:
         page = await browser.open(f"{address}/records/events?partition=0")
         await shows(page, ".record", "0:99")
-        await type_into(page, "[aria-label='From offset']", "12")
-        await press_keys(page, ["Tab"])
+        await page.type("[aria-label='From offset']", "12")
+        await page.press_keys(["Tab"])
         await page.wait_for(f"{PLACES}.startsWith('0:12,0:13,')")
         await shows(page, ".segments [aria-pressed=true]", "Oldest")
         await shows(await browser.open(f"{address}/records/events?partition=0&offset=34"), ".record .place", "0:34")
@@ -354,10 +353,10 @@ async def test_typed_headers_are_all_stored_and_shown(cluster, address, tmp_path
         await shows(page, ".below", "No records found.")
         await _press(page, "Produce a record")
         await shows(page, "dialog", "Headers")
-        await type_into(page, "dialog textarea[placeholder]", "source web")
+        await page.type("dialog textarea[placeholder]", "source web")
         await submit(page)
         await shows(page, "dialog .trouble", "needs a name and a value")
-        await type_into(page, "dialog textarea[placeholder]", "\n".join(typed))
+        await page.type("dialog textarea[placeholder]", "\n".join(typed))
         await submit(page)
         await shows(page, ".records", "0:0")
         await page.run("document.querySelector('.record summary').click()")

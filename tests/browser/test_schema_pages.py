@@ -5,7 +5,7 @@ import json
 import pytest
 
 from tests.browser.chromium import DESKTOP, PHONE, started
-from tests.browser.test_console_pages import NAMELESS, _press, _type
+from tests.browser.test_console_pages import NAMELESS, _press
 from tests.harness.console_schemas import (
     MARKUP,
     NOTES,
@@ -51,7 +51,7 @@ async def shows(page, selector, text):
 async def log_in(page, user):
     await shows(page, "form", "Log in")
     for name in ("user", "password"):
-        await _type(page, f"input[name={name}]", user)
+        await page.type(f"input[name={name}]", user)
     await _press(page, "Log in")
 
 
@@ -68,7 +68,7 @@ async def test_a_subject_is_found_and_its_versions_are_compared(address, tmp_pat
         await check(page, "list")
         await _press(page, "Next")
         await page.wait_for(f"{ROWS} === 11")
-        await _type(page, "input[type=search]", "onerror")
+        await page.type("input[type=search]", "onerror")
         await page.wait_for(f"{ROWS} === 1")
         await page.run("document.querySelector('tbody a').click()")
         await shows(page, "h1", ODD_SUBJECT)
