@@ -8,7 +8,7 @@ import pytest
 
 import raylog
 from tests.released.internals import is_outdated
-from tests.released.selection import CHANGES
+from tests.released.selection import CHANGES, DESELECTED
 from tests.released.sources import ROOT
 
 EXPECTED = {test: pattern for change in CHANGES for test, pattern in change.failures.items()}
@@ -24,6 +24,7 @@ def pytest_configure() -> None:
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     if missing := [test for test in EXPECTED if not any(_name(item).startswith(test) for item in items)]:
         raise pytest.UsageError(f"{min(missing)} was not collected: fix its file's error, or remove it from {_LIST}.")
+    items[:] = [item for item in items if _name(item) not in DESELECTED]
 
 
 @pytest.hookimpl(wrapper=True)

@@ -30,6 +30,11 @@ LEFT_OUT = (
     "tests/unit/cli/test_deployment.py",
 )
 
+DESELECTED = (
+    # This expects the former default of `raylog consume`. Its failure leaks a producer, whose log fails later tests.
+    "test_cli_access.py::test_aborted_and_undecided_records_are_reported",
+)
+
 
 class Change(NamedTuple):
     """A deliberate change, which the changelog describes."""
@@ -86,7 +91,7 @@ CHANGES: tuple[Change, ...] = (
     Change(
         "An offset that would skip records is refused.",
         {
-            "test_data.py::test_a_clients_marker_for_no_offset": "is negative",
+            "test_data.py::test_a_clients_marker_for_no_offset": "DID NOT WARN",
             "test_data_writes.py::test_an_offset_beyond_the_end_of_one_partition": "would skip records",
             "test_cli_spellings.py::test_a_reset_to_a_unix_time_warns": "beyond the end",
             "test_cli_spellings.py::test_consuming_starts_at_a_time": "beyond the end",
@@ -96,7 +101,6 @@ CHANGES: tuple[Change, ...] = (
     Change(
         "'raylog consume' reads committed records, and 'raylog produce' hashes keys with murmur2.",
         {
-            "test_cli_access.py::test_aborted_and_undecided_records_are_reported": "aaacco",
             "test_spellings.py::test_every_hint_names_commands_and_options_that_exist": "--read-uncommitted",
             "test_produce_consume.py::test_keys_are_hashed_as_the_help_says[crc32-options0": "AssertionError",
         },
